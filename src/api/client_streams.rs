@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::responses::claim_events::ClaimBinding;
@@ -60,7 +61,7 @@ impl ClientStreams {
         connection: StreamConnection,
         binding: Binding,
     ) -> Result<OpenStream, Problem> {
-        let mut clients = lock(&self.0);
+        let mut clients = self.0.lock();
         let Entry::Vacant(entry) = clients.entry(id.to_owned()) else {
             let detail = "this client id already has a stream; use a new id for each connection";
             return Err(Problem::new(ProblemCode::ClaimConflict, detail));
@@ -81,7 +82,7 @@ impl ClientStreams {
     }
 
     pub(crate) fn get(&self, id: &str) -> Result<Arc<StreamClient>, Problem> {
-        lock(&self.0).get(id).cloned().ok_or_else(|| {
+        self.0.lock().get(id).cloned().ok_or_else(|| {
             let detail = "this client id has no stream; open one with GET /v1/clients/ID/events, and send the request again";
             Problem::new(ProblemCode::NotFound, detail)
         })
@@ -91,7 +92,7 @@ impl ClientStreams {
 impl StreamClient {
     /// Binds a claim, unless the client has it already. The claim is known to be live at `revision`.
     pub(crate) fn bind(self: &Arc<Self>, id: &ClaimId, revision: u64) -> Result<(), ClaimError> {
-        let mut claims = lock(&self.claims);
+        let mut claims = self.claims.lock();
         if claims
             .as_ref()
             .is_some_and(|claims| claims.contains_key(id))
@@ -129,7 +130,9 @@ impl StreamClient {
 
     /// Lets a claim end with its lease. The app may still be stopping its work, so the locks are not free at once.
     pub(crate) fn abandon(&self, id: &ClaimId) {
-        if let Some(claim) = lock(&self.claims)
+        if let Some(claim) = self
+            .claims
+            .lock()
             .as_mut()
             .and_then(|claims| claims.get_mut(id))
         {
@@ -143,7 +146,7 @@ impl StreamClient {
     }
 
     fn remove_entry(&self, id: &ClaimId) -> Option<ClientClaim> {
-        lock(&self.claims).as_mut()?.remove(id)
+        self.claims.lock().as_mut()?.remove(id)
     }
 
     async fn report_end(
@@ -194,14 +197,10 @@ impl OpenStream {
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
-        let client = lock(&self.streams.0).remove(&self.id);
+        let client = self.streams.0.lock().remove(&self.id);
         if let Some(client) = client {
-            let claims = lock(&client.claims).take();
+            let claims = client.claims.lock().take();
             drop(claims);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,9 +4,10 @@ use std::collections::HashSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::text_file;
@@ -79,11 +80,11 @@ impl SharedReads {
     fn read_unless_pending(&self) -> io::Result<Option<Vec<u8>>> {
         loop {
             let id = self.file_id()?;
-            if !self.pending().insert(id) {
+            if !self.pending.lock().insert(id) {
                 return Ok(None);
             }
             let content = text_file::read(&self.path);
-            self.pending().remove(&id);
+            self.pending.lock().remove(&id);
             // A late read must not bring back the content of a file that was replaced in the meantime.
             if self.file_id()? == id {
                 return content.map(Some);
@@ -94,10 +95,6 @@ impl SharedReads {
     fn file_id(&self) -> io::Result<FileId> {
         let metadata = self.path.metadata()?;
         Ok((metadata.dev(), metadata.ino()))
-    }
-
-    fn pending(&self) -> MutexGuard<'_, HashSet<FileId>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::file_reader::FileReader;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -62,17 +64,17 @@ impl TokenFile {
     async fn read_within(&self, refresh_timeout: Duration) -> io::Result<String> {
         // On a slow volume, each read ends after its caller has given up.
         if let Some(Ok(token)) = self.0.reader.latest().map(parse) {
-            self.last().update(token);
+            self.0.last.lock().update(token);
         }
         if mutants::is_active(Mutant::LastTokenForgotten) {
-            self.last().token.clear();
+            self.0.last.lock().token.clear();
         }
-        let limit = match self.last().token.is_empty() {
+        let limit = match self.0.last.lock().token.is_empty() {
             true => FIRST_READ_TIMEOUT,
             false => refresh_timeout,
         };
         let read = self.0.reader.read(limit).await.and_then(parse);
-        let mut last = self.last();
+        let mut last = self.0.last.lock();
         let had_failed = std::mem::replace(&mut last.has_failed, read.is_err());
         match read {
             Ok(token) => last.update(token),
@@ -84,10 +86,6 @@ impl TokenFile {
             }
         }
         Ok(last.token.clone())
-    }
-
-    fn last(&self) -> MutexGuard<'_, LastToken> {
-        self.0.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Finds all running processes that a command has started, without its daemons.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use rustix::process::Pid;
 
 use super::os::{OperatingSystem as _, Os, Process};
@@ -31,10 +30,7 @@ impl ProcessTree {
     }
 
     fn find(&self, ours: Process, command: Pid, all: &[Process]) -> Vec<Process> {
-        let mut last_found = self
-            .last_found
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_found = self.last_found.lock();
         let was_found = |it: &Process| last_found.iter().any(|last| is_same(last, it));
         let is_orphan = |it: &Process| {
             let is_in_group = it.group == command.as_raw_pid() || is_orphan_of_job(it, ours, all);

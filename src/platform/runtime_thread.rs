@@ -2,10 +2,11 @@
 
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::process::getpriority_process;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
@@ -66,7 +67,6 @@ impl Drop for RuntimeThread {
         };
         drop(stop);
         let progress = self.progress.get_mut();
-        let progress = progress.unwrap_or_else(PoisonError::into_inner);
         if let Err(mpsc::RecvTimeoutError::Timeout) = progress.recv_timeout(END_TIMEOUT) {
             let thread = thread.thread().name();
             tracing::warn!(thread, "thread did not end in time");

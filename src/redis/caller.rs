@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::command_span::CommandSpan;
 use super::recent::Recent;
@@ -46,7 +48,7 @@ const OWN_CLAIMS_MAX: usize = 1_024;
 impl OwnClaims {
     /// Records what a transaction of the connection has changed; see [`Transaction::leases`].
     pub fn record(&self, leases: Vec<(ClaimId, Option<u32>)>) {
-        let mut claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut claims = self.0.lock();
         for (id, ttl_ms) in leases {
             match ttl_ms {
                 Some(_) => claims.insert(id),
@@ -59,7 +61,7 @@ impl OwnClaims {
     }
 
     pub(super) fn contains(&self, id: &ClaimId) -> bool {
-        let claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let claims = self.0.lock();
         claims.contains(id)
     }
 }

@@ -1,10 +1,11 @@
 //! Runs commands on a copy of the keys, and sends the difference to the cluster. If the copy was outdated, they run again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
@@ -495,7 +496,7 @@ impl Executor {
         let known = locks.into_iter().filter_map(|lock| {
             let key = match turn.last_state(&lock) {
                 Some((view, since)) => KnownKey::remembered(view, since),
-                None => self.known().get(&lock)?.clone(),
+                None => self.known.lock().get(&lock)?.clone(),
             };
             Some((lock, key))
         });
@@ -503,7 +504,7 @@ impl Executor {
     }
 
     fn remember(&self, keys: Vec<KeyView>) {
-        self.known().record(keys, BootClock.now());
+        self.known.lock().record(keys, BootClock.now());
     }
 
     fn record(&self, outcome: DecisionOutcome) {
@@ -511,11 +512,7 @@ impl Executor {
     }
 
     pub fn scripts(&self) -> MutexGuard<'_, ScriptCache> {
-        self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn known(&self) -> MutexGuard<'_, RememberedKeys> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scripts.lock()
     }
 }
 

@@ -1,7 +1,9 @@
 //! What a connection collects for `EXEC`: watched keys and queued commands.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::commands::Keyless;
 use super::executor::{Abort, Executor};
@@ -80,7 +82,7 @@ impl WatchedStates {
     }
 
     fn lock(&self) -> MutexGuard<'_, KnownKeys> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

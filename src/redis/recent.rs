@@ -1,7 +1,8 @@
 //! A small map that connections share.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Has at most `MAX` entries, and forgets the oldest first.
 #[derive(Debug)]
@@ -24,7 +25,7 @@ impl<K, V, const MAX: usize> Default for Recent<K, V, MAX> {
 
 impl<K: Ord + Clone, V: Clone, const MAX: usize> Recent<K, V, MAX> {
     pub fn insert(&self, key: K, value: V) {
-        let mut entries = self.entries();
+        let mut entries = self.0.lock();
         if entries.by_key.insert(key.clone(), value).is_none() {
             entries.by_age.push_back(key);
         }
@@ -36,14 +37,10 @@ impl<K: Ord + Clone, V: Clone, const MAX: usize> Recent<K, V, MAX> {
     }
 
     pub fn get(&self, key: &K) -> Option<V> {
-        self.entries().by_key.get(key).cloned()
+        self.0.lock().by_key.get(key).cloned()
     }
 
     pub fn keys(&self) -> Vec<K> {
-        self.entries().by_age.iter().cloned().collect()
-    }
-
-    fn entries(&self) -> MutexGuard<'_, Entries<K, V>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().by_age.iter().cloned().collect()
     }
 }

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::reply::Reply;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
@@ -180,10 +182,7 @@ impl RefusalReports {
     /// Returns false if the last interval has not ended.
     fn start_interval(&self, refusal: Refusal, command: &'static str) -> bool {
         let now = BootClock.now();
-        let mut logged_at = self
-            .logged_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged_at = self.logged_at.lock();
         let last = logged_at.get(&(refusal, command));
         let has_ended = last.is_none_or(|at| now.since(*at) >= LOG_INTERVAL);
         if has_ended {

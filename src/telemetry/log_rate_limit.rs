@@ -4,9 +4,9 @@
 //! different values. So each line of code has a token bucket of its own.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Filter};
@@ -40,7 +40,7 @@ impl LogRateLimit {
             Level::ERROR | Level::WARN => WARNING_REFILL_INTERVAL,
             _ => REFILL_INTERVAL,
         };
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         let bucket = buckets.entry(metadata.callsite());
         bucket
             .or_insert(TokenBucket::full(now))

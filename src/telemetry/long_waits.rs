@@ -1,8 +1,9 @@
 //! The span `lock.long_wait`, which a wait gets at its end whether or not its request was sampled.
 //! See docs/internals/decisions/0023-sampled-traces.md.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::names;
 use super::token_bucket::TokenBucket;
@@ -41,7 +42,7 @@ pub fn start_span(
     let omitted = match traceparent {
         Some(_) => 0,
         None => {
-            let mut limit = RATE_LIMIT.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut limit = RATE_LIMIT.lock();
             limit.admit(now, waited)?
         }
     };

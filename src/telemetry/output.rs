@@ -7,8 +7,9 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use sidelock_config::inert_text::escape_serialized;
 use sidelock_config::limits::LOG_QUEUE_BYTES_MAX;
@@ -129,10 +130,8 @@ impl Output {
             let queue = queue.as_ref();
             queue.is_some_and(|queue| queue.is_writing || !queue.lines.is_empty())
         };
-        let waited = self
-            .is_written
-            .wait_timeout_while(self.lock(), limit, is_busy);
-        let (mut queue, waited) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.lock();
+        let waited = self.is_written.wait_while_for(&mut queue, is_busy, limit);
         if let Some(queue) = &mut *queue {
             queue.is_stuck = waited.timed_out();
         }
@@ -160,8 +159,7 @@ impl Output {
                 }
             }
             self.is_written.notify_all();
-            let woken = self.has_lines.wait(guard);
-            guard = woken.unwrap_or_else(PoisonError::into_inner);
+            self.has_lines.wait(&mut guard);
         }
     }
 
@@ -171,7 +169,7 @@ impl Output {
 
     /// Never held during a write.
     fn lock(&self) -> MutexGuard<'_, Option<LineQueue>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The socket address at which each `HOST:PORT` was last reached or reported.
@@ -92,7 +92,7 @@ impl AddressBook {
     }
 
     fn with_entry<R>(&self, name: &str, act: impl FnOnce(&mut Entry) -> R) -> R {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         act(entries.entry(name.to_owned()).or_default())
     }
 }

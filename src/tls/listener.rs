@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -73,7 +74,7 @@ impl ListenerTls {
     pub fn into_config_source(self) -> io::Result<ServerConfigSource> {
         let state = Mutex::new(TlsState::new(self)?);
         Ok(Box::new(move || {
-            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = state.lock();
             state.current_config()
         }))
     }

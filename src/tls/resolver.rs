@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -61,7 +62,7 @@ impl Resolver {
 
     /// Starts a look-up, unless one is under way.
     fn start_lookup(&self, host: &str, port: u16) -> io::Result<watch::Receiver<NameState>> {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         let name = names.entry((host.to_owned(), port)).or_default();
         if name.send_if_modified(|name| !std::mem::replace(&mut name.is_pending, true)) {
             let (lookup, host, sender) = (Arc::clone(&self.lookup), host.to_owned(), name.clone());
@@ -114,7 +115,7 @@ mod tests {
         let (sender, receiver) = mpsc::channel();
         let receiver = Mutex::new(receiver);
         let resolver = Resolver::new(Arc::new(move |_, _| {
-            let answer = receiver.lock().expect("no look-up panics").recv();
+            let answer = receiver.lock().recv();
             answer.map_err(io::Error::other)?
         }));
         (resolver, sender)

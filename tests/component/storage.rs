@@ -6,13 +6,14 @@ use sidelock_testkit::cluster::wait::in_time;
 use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft::{RaftSnapshotBuilder, StorageError as RaftStorageError};
+use parking_lot::Mutex;
 use sidelock::core::raft_types::{LogEntry, TypeConfig};
 use sidelock::core::storage::data_dir::Storage;
 use sidelock::core::storage::error::StorageError;
@@ -482,7 +483,7 @@ struct ManualSyncer(Mutex<Vec<SyncCallback>>);
 
 impl Syncer for ManualSyncer {
     fn when_durable(&self, waiter: SyncCallback) {
-        self.0.lock().expect("no panic").push(waiter);
+        self.0.lock().push(waiter);
     }
 }
 
@@ -500,7 +501,7 @@ async fn a_vote_and_an_entry_wait_until_they_are_durable() {
     assert!(futures::poll!(&mut voted).is_pending());
     let mut appended = Box::pin(append(&mut node.log, vec![entry(1, 0, Vec::new())]));
     assert!(futures::poll!(&mut appended).is_pending());
-    for waiter in syncer.0.lock().expect("no panic").drain(..) {
+    for waiter in syncer.0.lock().drain(..) {
         waiter(Ok(()));
     }
     in_time(voted).await.expect("durable");

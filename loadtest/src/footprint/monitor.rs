@@ -1,9 +1,11 @@
 //! Samples the anonymous memory of the processes in cgroups, on a thread that the flood cannot delay.
 
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::measure::usage;
 use crate::peers::cgroup::Cgroup;
@@ -30,7 +32,7 @@ impl Monitor {
         let shared = Arc::clone(&watched);
         let thread = std::thread::spawn(move || {
             while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                lock(&shared).sample();
+                shared.lock().sample();
             }
         });
         Self {
@@ -42,12 +44,13 @@ impl Monitor {
     /// The cgroup stays until the monitor is dropped.
     pub fn watch(&self, cgroup: Cgroup) -> Arc<Cgroup> {
         let cgroup = Arc::new(cgroup);
-        lock(&self.watched).cgroups.push(Arc::clone(&cgroup));
+        self.watched.lock().cgroups.push(Arc::clone(&cgroup));
         cgroup
     }
 
     pub fn kills(&self) -> usize {
-        lock(&self.watched)
+        self.watched
+            .lock()
             .cgroups
             .iter()
             .map(|cgroup| cgroup.kills())
@@ -55,7 +58,8 @@ impl Monitor {
     }
 
     pub fn running(&self) -> usize {
-        lock(&self.watched)
+        self.watched
+            .lock()
             .cgroups
             .iter()
             .map(|cgroup| cgroup.pids().len())
@@ -64,12 +68,12 @@ impl Monitor {
 
     /// The memory of the largest process now.
     pub fn current_mb(&self) -> f64 {
-        lock(&self.watched).sample()
+        self.watched.lock().sample()
     }
 
     /// The greatest memory of one process since the previous call.
     pub fn take_peak_mb(&self) -> f64 {
-        let mut watched = lock(&self.watched);
+        let mut watched = self.watched.lock();
         watched.sample();
         std::mem::take(&mut watched.peak_mb)
     }
@@ -93,8 +97,4 @@ impl Watched {
         self.peak_mb = self.peak_mb.max(largest);
         largest
     }
-}
-
-fn lock(watched: &Mutex<Watched>) -> MutexGuard<'_, Watched> {
-    watched.lock().unwrap_or_else(PoisonError::into_inner)
 }

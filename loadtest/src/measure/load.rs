@@ -1,7 +1,9 @@
 //! One run: workers that take and release locks at full speed or at a constant rate. Latency counts from when an
 //! operation was due.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use sidelock::platform::clock::{BootClock, Clock};
 
@@ -65,7 +67,7 @@ pub async fn run_watched<W: Future>(
     let mut outcome = Outcome::of(urls, plan.measured);
     for shard in shards {
         let shard = Arc::into_inner(shard).expect("all workers have ended");
-        outcome.merge(shard.into_inner().expect("nobody panics while it records"));
+        outcome.merge(shard.into_inner());
     }
     Ok((outcome, watched))
 }

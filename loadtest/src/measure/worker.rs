@@ -1,8 +1,9 @@
 //! One worker: acquires, holds and releases locks, and records the results. Slow operations count, too.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sidelock::platform::clock::{BootClock, Clock, Instant};
@@ -189,7 +190,7 @@ impl Recorder {
         if !self.window.holds(now) {
             return;
         }
-        let mut outcome = self.locked();
+        let mut outcome = self.outcome.lock();
         let urls = outcome.by_url.len();
         outcome.by_url[self.worker % urls] += 1;
         outcome.acquire.record(now.since(begun.due));
@@ -208,7 +209,7 @@ impl Recorder {
         match outcome {
             Ok(()) => {
                 if self.window.holds(now) {
-                    self.locked().release.record(now.since(requested_at));
+                    self.outcome.lock().release.record(now.since(requested_at));
                 }
                 false
             }
@@ -224,7 +225,7 @@ impl Recorder {
         if !self.window.holds(now) {
             return;
         }
-        let mut outcome = self.locked();
+        let mut outcome = self.outcome.lock();
         match failure {
             Failure::Refused(word) => {
                 outcome.refused.record(now.since(sent));
@@ -239,13 +240,9 @@ impl Recorder {
     /// Counts an operation that never started with the time that it has waited.
     fn never_begun(&self, due: Instant) {
         if due >= self.window.from {
-            let mut outcome = self.locked();
+            let mut outcome = self.outcome.lock();
             outcome.acquire.record(self.window.until.since(due));
             outcome.unserved += 1;
         }
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Outcome> {
-        self.outcome.lock().expect("nobody panics while it records")
     }
 }

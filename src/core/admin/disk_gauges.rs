@@ -2,8 +2,10 @@
 //! and then shows the last values.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::backup::last_success::RecoveryTask;
 
@@ -33,7 +35,7 @@ impl DiskGauges {
             let values = Arc::clone(&self.values);
             let read = tokio::task::spawn_blocking(move || {
                 let read = read_gauges(&data_dir);
-                *values.lock().unwrap_or_else(PoisonError::into_inner) = read;
+                *values.lock() = read;
             });
             read.await
         };
@@ -46,10 +48,7 @@ impl DiskGauges {
     }
 
     pub fn values(&self) -> Gauges {
-        self.values
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.values.lock().clone()
     }
 }
 

@@ -1,6 +1,8 @@
 //! Updates the metrics that are read only when they are scraped: those of the Raft group, the table, the disk and the clocks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::clock_rate::ClockRate;
 use super::disk_gauges::DiskGauges;
@@ -87,10 +89,7 @@ impl MetricsCollector {
             keys_age.unwrap_or_default().as_secs_f64(),
         );
         self.sample_clocks();
-        let rate = self
-            .clock_rate
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let rate = self.clock_rate.lock();
         set("sidelock_clock_rate_error_ppm", rate.error_ppm());
         drop(rate);
         let pending = self.storage.disk_delay().pending;
@@ -134,10 +133,7 @@ impl MetricsCollector {
 
     /// Reads both clocks. Call it every few seconds.
     pub fn sample_clocks(&self) {
-        let mut rate = self
-            .clock_rate
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut rate = self.clock_rate.lock();
         rate.record(BootClock.now(), RawClock.now());
     }
 }

@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::jwt::{TokenDigest, VerifiedToken, digest};
 use sidelock_platform::clock::Instant;
@@ -45,7 +47,7 @@ impl ReconnectPasses {
     }
 
     fn lock(&self) -> MutexGuard<'_, PassList> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

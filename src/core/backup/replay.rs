@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use tokio::sync::{Mutex as FairMutex, OwnedMutexGuard};
 
@@ -102,7 +103,7 @@ impl Replay {
     /// # Errors
     /// If there is no such revision or event, or if the file has changed.
     pub fn move_to(&self, target: &Target) -> Result<(), MoveError> {
-        let _one_at_a_time = self.moving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.moving.lock();
         let now = self.current.blocking_lock().revision();
         let revision = self.find(target, now)?;
         match revision < now {

@@ -1,9 +1,9 @@
 //! Distributes the effects of each applied entry: to the pure leader, to the sidecars' streams, and to readers that wait for a
 //! change. It runs under the table's lock, so everything here is quick.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::policy_feed::PolicyFeed;
@@ -49,7 +49,7 @@ impl EffectDispatcher {
 
     /// Never held across an await. Locked after the table and before the proposals.
     pub fn leader(&self) -> MutexGuard<'_, Leader> {
-        self.leader.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leader.lock()
     }
 
     pub fn watchers(&self) -> &Watchers {
@@ -66,9 +66,7 @@ impl EffectDispatcher {
 
     /// Locked after the table, and only with it.
     pub fn policy_feed(&self) -> MutexGuard<'_, PolicyFeed> {
-        self.policy_feed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.policy_feed.lock()
     }
 
     /// Wakes the streams after each change of the feed. Never ends.
@@ -81,18 +79,13 @@ impl EffectDispatcher {
 
     /// How long it took to apply the last entry and to distribute its effects.
     pub fn last_apply_time(&self) -> Duration {
-        self.last_apply().took
-    }
-
-    fn last_apply(&self) -> MutexGuard<'_, ApplyTime> {
-        let last = self.last_apply.lock();
-        last.unwrap_or_else(PoisonError::into_inner)
+        self.last_apply.lock().took
     }
 }
 
 impl ApplyListener for EffectDispatcher {
     fn before_apply(&self) {
-        self.last_apply().start = self.telemetry.now();
+        self.last_apply.lock().start = self.telemetry.now();
     }
 
     fn on_applied(&self, table: &Table, unix_ms: u64, effects: &[Effect]) {
@@ -113,7 +106,7 @@ impl ApplyListener for EffectDispatcher {
         self.telemetry.record_applied(table, effects, |view| {
             self.leader().times().fill_durations(now, view)
         });
-        let (end, mut last) = (self.telemetry.now(), self.last_apply());
+        let (end, mut last) = (self.telemetry.now(), self.last_apply.lock());
         last.took = end.since(last.start);
     }
 

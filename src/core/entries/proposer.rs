@@ -1,8 +1,9 @@
 //! Step 6 of a claim: queues the requests of all streams, hands the leader's entries to Raft, and sends the replies.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -277,6 +278,6 @@ impl Proposer {
 
     /// Held only for a few lines, never across an await.
     fn lock(&self) -> MutexGuard<'_, ProposerState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }

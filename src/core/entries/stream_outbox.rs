@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::Notify;
 
@@ -204,7 +205,7 @@ impl StreamOutbox {
 
     /// Held only for a few lines, never across an await.
     fn lock(&self) -> MutexGuard<'_, PendingItems> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 
@@ -349,7 +350,7 @@ impl SessionStreams {
 
     /// Held only for a few lines, never across an await. Locked after the table, never before it.
     fn lock(&self) -> MutexGuard<'_, CurrentStreams> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

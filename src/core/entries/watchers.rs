@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use sidelock_leader::requests::wait::Watched;
@@ -88,7 +89,7 @@ impl Watchers {
 
     /// Held only for a few lines, never across an await. No other lock is taken under it.
     fn lock(&self) -> MutexGuard<'_, WatcherLists> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

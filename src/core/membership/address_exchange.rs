@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::peer_client::PeerClient;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -23,7 +24,7 @@ enum LastCall {
 impl AddressExchange {
     /// `IP:PORT` of the members that answer this node.
     pub fn report(&self) -> BTreeMap<String, String> {
-        let calls = self.calls();
+        let calls = self.0.lock();
         let answered = calls.iter().filter_map(|(address, call)| match call {
             LastCall::AnsweredAt(found) => Some((address.clone(), found.to_string())),
             LastCall::Failed => None,
@@ -32,7 +33,7 @@ impl AddressExchange {
     }
 
     pub fn record_failure(&self, address: &str) {
-        self.calls().insert(address.to_owned(), LastCall::Failed);
+        self.0.lock().insert(address.to_owned(), LastCall::Failed);
     }
 
     /// Uses the member's report only for members that do not answer: other nodes may be in another network.
@@ -42,7 +43,7 @@ impl AddressExchange {
         address: &str,
         report: &BTreeMap<String, String>,
     ) {
-        let mut calls = self.calls();
+        let mut calls = self.0.lock();
         match client.socket_address(address) {
             Some(found) => calls.insert(address.to_owned(), LastCall::AnsweredAt(found)),
             None => calls.remove(address),
@@ -57,9 +58,5 @@ impl AddressExchange {
                 calls.remove(address);
             }
         }
-    }
-
-    fn calls(&self) -> MutexGuard<'_, BTreeMap<String, LastCall>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,8 +1,9 @@
 //! The nodes that have recently asked to join the cluster. Operators decide about them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::raft_types::Member;
 use sidelock_platform::clock::Instant;
@@ -17,7 +18,7 @@ pub struct JoinRequests(Mutex<BTreeMap<u16, (Instant, Member)>>);
 
 impl JoinRequests {
     pub fn record(&self, now: Instant, member: Member) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.len() >= JOIN_REQUESTS_MAX && !known.contains_key(&member.node_id) {
             let oldest = known.iter().min_by_key(|(_, (asked_at, _))| *asked_at);
             if let Some(node_id) = oldest.map(|(node_id, _)| *node_id) {
@@ -29,7 +30,7 @@ impl JoinRequests {
 
     /// The current requests, by node id.
     pub fn recent(&self, now: Instant) -> BTreeMap<u16, Member> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.retain(|_, (asked_at, _)| now.since(*asked_at) <= AGE_MAX);
         known
             .iter()

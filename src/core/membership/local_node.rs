@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::address_exchange::AddressExchange;
 use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
@@ -147,13 +149,11 @@ impl LocalNode {
 
     /// `None` unless this node takes part in a cluster.
     pub fn membership(&self) -> Option<MembershipManager> {
-        let manager = self.0.membership.lock();
-        manager.unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.membership.lock().clone()
     }
 
     pub fn set_membership(&self, manager: Option<MembershipManager>) {
-        let known = self.0.membership.lock();
-        *known.unwrap_or_else(PoisonError::into_inner) = manager;
+        *self.0.membership.lock() = manager;
     }
 
     pub(super) fn address_exchange(&self) -> &AddressExchange {
@@ -241,15 +241,13 @@ impl LocalNode {
 
     /// Whether this process has formed the cluster, and all other founders can apply its newest table version.
     pub fn is_founder_of(&self, cluster_id: &str) -> bool {
-        let founded = self.0.founded_cluster.lock();
-        founded.unwrap_or_else(PoisonError::into_inner).as_deref() == Some(cluster_id)
+        self.0.founded_cluster.lock().as_deref() == Some(cluster_id)
     }
 
     /// Must precede the binding of the disk, because the Raft group starts as soon as the disk is bound. All founders can apply
     /// `table_version`.
     pub(super) fn mark_founder(&self, cluster_id: &str, table_version: u32) {
-        let founded = self.0.founded_cluster.lock();
-        *founded.unwrap_or_else(PoisonError::into_inner) =
+        *self.0.founded_cluster.lock() =
             (table_version == version::NEWEST).then(|| cluster_id.to_owned());
     }
 
@@ -301,8 +299,7 @@ impl LocalNode {
 
     /// The reason why this node takes no part in a cluster, for operators; `None` if it does, or if no reason is known.
     pub fn inactive_reason(&self) -> Option<String> {
-        let reason = self.0.inactive_reason.lock();
-        let reason = reason.unwrap_or_else(PoisonError::into_inner).clone();
+        let reason = self.0.inactive_reason.lock().clone();
         self.rollback_notice().or(reason)
     }
 
@@ -331,11 +328,7 @@ impl LocalNode {
 
     /// Returns whether the reason has changed.
     fn set_inactive_reason(&self, reason: Option<String>) -> bool {
-        let mut current = self
-            .0
-            .inactive_reason
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.inactive_reason.lock();
         let changed = *current != reason;
         *current = reason;
         changed

@@ -3,8 +3,9 @@
 //! A vote counts only after an fsync, which can take several election timeouts. Meanwhile candidate and voters would start
 //! one new election after the other, and none would end. Each election begins with a pre-vote, so this holds back pre-votes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::raft_types::Vote;
@@ -78,7 +79,7 @@ impl Ballot {
     }
 
     fn requests(&self) -> MutexGuard<'_, Option<VoteRequests>> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.requests.lock()
     }
 }
 

@@ -1,9 +1,9 @@
 //! How long proposals wait for their commit.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::timings::timer_now;
@@ -37,7 +37,7 @@ impl CommitTimes {
     }
 
     fn proposals(&self) -> MutexGuard<'_, Proposals> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

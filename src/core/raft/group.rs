@@ -1,8 +1,8 @@
 //! The Raft group of this node: proposes log entries, confirms that this node leads, and stops.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -156,10 +156,10 @@ struct RaftGroupInner {
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     has_diverged: AtomicBool,
     /// This node's entry that another member has most recently contradicted.
-    contradicted_entry: std::sync::Mutex<Option<LogId>>,
+    contradicted_entry: parking_lot::Mutex<Option<LogId>>,
     log_sizes: LogSizes,
     commit_times: CommitTimes,
-    health_reply: std::sync::Mutex<v1::HealthReply>,
+    health_reply: parking_lot::Mutex<v1::HealthReply>,
     handovers: AtomicU64,
 }
 
@@ -217,10 +217,10 @@ impl RaftGroup {
             traffic,
             timings,
             has_diverged: AtomicBool::new(false),
-            contradicted_entry: std::sync::Mutex::default(),
+            contradicted_entry: parking_lot::Mutex::default(),
             log_sizes,
             commit_times: CommitTimes::default(),
-            health_reply: std::sync::Mutex::default(),
+            health_reply: parking_lot::Mutex::default(),
             handovers: AtomicU64::new(0),
         }));
         Ok((group, Box::pin(publisher)))
@@ -259,13 +259,11 @@ impl RaftGroup {
 
     /// What this node reports to the members that poll it.
     pub fn health_reply(&self) -> v1::HealthReply {
-        let reply = self.0.health_reply.lock();
-        reply.unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.health_reply.lock().clone()
     }
 
     pub fn set_health_reply(&self, reply: v1::HealthReply) {
-        let known = self.0.health_reply.lock();
-        *known.unwrap_or_else(PoisonError::into_inner) = reply;
+        *self.0.health_reply.lock() = reply;
     }
 
     /// The last entry of this node's log that it knows to be committed.
@@ -275,8 +273,7 @@ impl RaftGroup {
 
     /// The committed entry that other members compare with their logs.
     pub fn commit_to_compare(&self) -> Option<LogId> {
-        let contradicted = self.0.contradicted_entry.lock();
-        let contradicted = *contradicted.unwrap_or_else(PoisonError::into_inner);
+        let contradicted = *self.0.contradicted_entry.lock();
         contradicted.or_else(|| self.last_commit())
     }
 
@@ -304,8 +301,7 @@ impl RaftGroup {
 
     fn record_divergence(&self, member: u64, theirs: LogId, metrics: &RaftMetrics<TypeConfig>) {
         let own = history::committed_log(metrics).counterpart_of(theirs);
-        let contradicted = self.0.contradicted_entry.lock();
-        *contradicted.unwrap_or_else(PoisonError::into_inner) = own;
+        *self.0.contradicted_entry.lock() = own;
         if !self.0.has_diverged.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 node = node_id_of(member),

@@ -1,8 +1,8 @@
 //! What a follower knows of the leader's process: whether its streams are open, and whether it seems to have ended.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::raft_types::{LogId, Vote};
@@ -47,14 +47,12 @@ impl LeaderEvidence {
 
     /// The current suspicion of this leader. A new stream refutes it.
     pub fn suspicion_of(&self, leader: &Vote) -> Option<Suspicion> {
-        let suspicion = self.suspicion.lock();
-        let suspicion = *suspicion.unwrap_or_else(PoisonError::into_inner);
+        let suspicion = *self.suspicion.lock();
         suspicion.filter(|it| it.leader == *leader && !self.has_stream(leader.leader_id.voted_for))
     }
 
     pub(crate) fn set_suspicion(&self, suspicion: Option<Suspicion>) {
-        let known = self.suspicion.lock();
-        *known.unwrap_or_else(PoisonError::into_inner) = suspicion;
+        *self.suspicion.lock() = suspicion;
     }
 
     pub(crate) fn has_stream(&self, sender: u64) -> bool {

@@ -1,7 +1,9 @@
 //! The address of each member: the one in the newest membership, or a newer one at which the member has answered.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Addresses by Raft id. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +37,7 @@ impl PeerAddresses {
     }
 
     fn lock(&self) -> MutexGuard<'_, AddressRecords> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The connections to other nodes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint, Error};
 
@@ -40,7 +41,7 @@ impl PeerChannels {
 
     /// The next call to `HOST:PORT` uses a new connection.
     pub fn reconnect(&self, address: &str) {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         channels.remove(address);
     }
 
@@ -50,7 +51,7 @@ impl PeerChannels {
     /// # Errors
     /// If the address is malformed.
     pub fn channel(&self, address: &str) -> Result<Channel, Error> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }

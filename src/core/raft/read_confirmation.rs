@@ -117,9 +117,10 @@ impl ReadConfirmer {
 mod tests {
     use std::collections::BTreeMap;
     use std::pin::pin;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use futures::{FutureExt, poll};
+    use parking_lot::Mutex;
     use tokio::sync::oneshot;
 
     use super::*;
@@ -138,7 +139,7 @@ mod tests {
             _: AppendEntriesRequest<TypeConfig>,
         ) -> BoxFuture<'static, Option<AppendResult<TypeConfig>>> {
             let (caller, reply) = oneshot::channel();
-            let earlier = self.0.lock().unwrap().insert(id, caller);
+            let earlier = self.0.lock().insert(id, caller);
             assert!(earlier.is_none(), "two heartbeats in flight to {id}");
             reply.map(Result::ok).boxed()
         }
@@ -146,7 +147,7 @@ mod tests {
 
     impl Unanswered {
         fn answer(&self, id: u64, response: AppendResult<TypeConfig>) {
-            let caller = self.0.lock().unwrap().remove(&id).unwrap();
+            let caller = self.0.lock().remove(&id).unwrap();
             caller.send(response).unwrap();
         }
     }
@@ -192,6 +193,6 @@ mod tests {
     async fn the_only_voter_asks_nobody() {
         let (mut confirmer, network, vote, membership) = leader(&[&[1]]);
         assert_eq!(confirmer.confirm(vote, &membership).await, Ok(()));
-        assert!(network.0.lock().unwrap().is_empty());
+        assert!(network.0.lock().is_empty());
     }
 }

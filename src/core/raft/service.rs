@@ -1,11 +1,12 @@
 //! Receives Raft messages from other nodes. Messages for another cluster or another node are refused.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendResult, VoteRequest};
+use parking_lot::Mutex;
 use tokio::task::unconstrained;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -247,7 +248,7 @@ async fn append_replies(
                 messages::append_from_proto(&message).map_err(malformed_status)
             });
             let accepted = checked.map_err(|status| {
-                *error_sink.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
+                *error_sink.lock() = Some(status);
             });
             std::future::ready(accepted.ok())
         });
@@ -255,7 +256,7 @@ async fn append_replies(
     let replies = replies.map(|reply| Ok(messages::stream_reply_to_proto(&reply?)));
     let end = stream::once(async move {
         drop(open_stream);
-        let mut error = first_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut error = first_error.lock();
         error.take()
     });
     let end = end.filter_map(|status| std::future::ready(status.map(Err)));

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 #[derive(Debug, Default)]
@@ -21,12 +21,12 @@ pub(super) struct SnapshotUnderWay<'a>(&'a RaftTraffic);
 
 impl RaftTraffic {
     pub(super) fn record_broken_call(&self, target: u64) {
-        self.broken_targets().insert(target);
+        self.broken_targets.lock().insert(target);
     }
 
     /// The Raft ids to which a call has ended with an error, since the last time that this was called.
     pub fn take_broken_calls(&self) -> BTreeSet<u64> {
-        std::mem::take(&mut self.broken_targets())
+        std::mem::take(&mut self.broken_targets.lock())
     }
 
     /// Holds back all heartbeats and entries, or lets them pass. Returns whether that is a change.
@@ -64,11 +64,6 @@ impl RaftTraffic {
 
     pub(super) fn allow_deferred_snapshots(&self, is_allowed: bool) {
         self.defers_snapshots.store(is_allowed, Ordering::Relaxed);
-    }
-
-    fn broken_targets(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        let targets = self.broken_targets.lock();
-        targets.unwrap_or_else(PoisonError::into_inner)
     }
 }
 

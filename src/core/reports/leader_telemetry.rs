@@ -2,9 +2,11 @@
 //! reports them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::attempt_log::AttemptLog;
 use super::history_export::{ExportedEvent, HistoryExport};
@@ -122,20 +124,15 @@ impl LeaderTelemetry {
         self.with_contention(|tracker| {
             tracker.record_refused_tries(self.now(), (&team, lock), count)
         });
-        self.attempts()
+        self.0
+            .attempts
+            .lock()
             .add(self.unix_ms(), session, (identity, team), attempts);
     }
 
     /// What [`Self::record_attempts`] has kept.
     pub fn attempts_after(&self, query: &HistoryQuery) -> HistoryPage {
-        self.attempts().page(query)
-    }
-
-    fn attempts(&self) -> MutexGuard<'_, AttemptLog> {
-        self.0
-            .attempts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.attempts.lock().page(query)
     }
 
     /// Passes the contention statistics of the cluster to `f`.
@@ -370,7 +367,7 @@ impl LeaderTelemetry {
 
     /// Held only for a few lines, never across an await.
     fn state(&self) -> MutexGuard<'_, LeaderTelemetryState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! What this node knows of the settings of all members, and who may not lead because of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::eligibility::Obstacle;
@@ -62,13 +63,13 @@ impl KnownSettings {
     /// This node's settings, as it reports them to the others.
     pub fn own(&self) -> NodeSettings {
         self.reload_own();
-        self.state().reports.own().clone()
+        self.0.state.lock().reports.own().clone()
     }
 
     /// Files and certificates change while the node runs.
     pub fn reload_own(&self) {
         let own = self.0.source.describe();
-        self.state().reports.set_own(own);
+        self.0.state.lock().reports.set_own(own);
     }
 
     /// Why this node may not become the leader.
@@ -101,12 +102,12 @@ impl KnownSettings {
 
     /// Why a node with these settings could not become the leader.
     pub fn obstacle_for(&self, node: &NodeSettings) -> Option<Obstacle> {
-        self.state().reports.voters().obstacle_for(node)
+        self.0.state.lock().reports.voters().obstacle_for(node)
     }
 
     /// For each setting, the number of members that have answered with another value than this node's.
     pub fn difference_counts(&self) -> Vec<(&'static str, u64)> {
-        let (own, state) = (self.own(), self.state());
+        let (own, state) = (self.own(), self.0.state.lock());
         let count = |setting: Setting| {
             let answers = state.answers.values();
             let different = answers.filter(|other| setting.differs(&own, other));
@@ -117,7 +118,7 @@ impl KnownSettings {
 
     /// The settings in this node's answer to a poll.
     pub fn report(&self) -> MemberState {
-        let reports = &self.state().reports;
+        let reports = &self.0.state.lock().reports;
         MemberState {
             settings: Some(reports.own().clone()),
             voter_settings: match self.controls_access() {
@@ -130,7 +131,7 @@ impl KnownSettings {
 
     /// A poll has ended. A voter that does not answer still counts with its last report.
     pub fn record_reply(&self, id: u64, reply: Option<MemberState>) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.answers.remove(&id);
         if let Some(reply) = reply {
             let (settings, relayed) = (reply.settings, reply.voter_settings);
@@ -141,7 +142,7 @@ impl KnownSettings {
 
     /// Decides anew which voters may not lead, and stores what has changed. The result includes this node, even as a learner.
     pub fn review(&self, own_id: u64, membership: &Membership) -> BTreeMap<u64, Obstacle> {
-        let state = &mut *self.state();
+        let state = &mut *self.0.state.lock();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         // There are no voters before the cluster has formed, and for a moment after a start.
         if !voters.is_empty() {
@@ -181,10 +182,6 @@ impl KnownSettings {
             *known = now;
             has_changed
         });
-    }
-
-    fn state(&self) -> MutexGuard<'_, SettingsState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

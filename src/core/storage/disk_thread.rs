@@ -2,8 +2,10 @@
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_platform::storage_engine::{BackgroundJob, Engine, SyncCallback, Syncer};
@@ -63,9 +65,7 @@ impl Syncer for DiskThread {
 impl Drop for DiskThread {
     fn drop(&mut self) {
         self.queue = None;
-        if let Ok(ended) = self.ended.get_mut()
-            && ended.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout)
-        {
+        if self.ended.get_mut().recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!("stopping although the disk has not finished its writes");
         }
     }

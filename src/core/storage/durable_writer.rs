@@ -2,9 +2,10 @@
 //! counts as failed until the process restarts.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use super::disk_delay::{DelayMeter, DiskDelay};
@@ -74,7 +75,7 @@ struct DiskStatus {
 
 impl DiskStatus {
     fn meter(&self) -> MutexGuard<'_, DelayMeter> {
-        self.meter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.meter.lock()
     }
 }
 

@@ -1,7 +1,9 @@
 //! How many bytes of the log lie between two entries, to within a mark.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Bytes between two marks.
 const MARK_BYTES: u64 = 64 << 10;
@@ -21,7 +23,7 @@ struct Marks {
 
 impl LogSizes {
     pub(super) fn append(&self, index: u64, bytes: usize) {
-        let mut log = self.marks();
+        let mut log = self.0.lock();
         log.end += bytes as u64;
         let end = log.end;
         if end - log.offset_of(u64::MAX) >= MARK_BYTES {
@@ -31,33 +33,29 @@ impl LogSizes {
 
     /// The entries from this index on are gone.
     pub(super) fn truncate(&self, from: u64) {
-        let mut log = self.marks();
+        let mut log = self.0.lock();
         log.marks.retain(|(index, _)| *index < from);
         log.end = log.offset_of(u64::MAX);
     }
 
     /// The entries up to and including this index are gone.
     pub(super) fn purge(&self, up_to: u64) {
-        let mut log = self.marks();
+        let mut log = self.0.lock();
         log.start = log.offset_of(up_to);
         log.marks.retain(|(index, _)| *index > up_to);
     }
 
     pub fn bytes_after(&self, index: u64) -> u64 {
-        let log = self.marks();
+        let log = self.0.lock();
         log.end - log.offset_of(index)
     }
 
     /// The newest index after which at least `bytes` follow up to `last`.
     pub fn index_before(&self, last: u64, bytes: u64) -> Option<u64> {
-        let log = self.marks();
+        let log = self.0.lock();
         let offset = log.offset_of(last).checked_sub(bytes)?;
         let mut marks = log.marks.iter().rev();
         marks.find(|(_, at)| *at <= offset).map(|(index, _)| *index)
-    }
-
-    fn marks(&self) -> MutexGuard<'_, Marks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,12 +5,13 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
 
 use super::durable_writer::WriteBudget;
 use super::entry_cache::EntryCache;
@@ -90,10 +91,6 @@ impl LogStore {
         })))
     }
 
-    fn state(&self) -> MutexGuard<'_, LogStoreState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns entries of `start..end`: all of them, or as many as reach `bytes_max`, but at least one.
     async fn read_entries(
         &self,
@@ -104,10 +101,10 @@ impl LogStore {
         let mut entries: Vec<LogEntry> = Vec::new();
         let mut bytes = 0;
         let mut next = start;
-        let mut truncations = self.state().truncations;
+        let mut truncations = self.0.state.lock().truncations;
         while bytes < bytes_max {
             let (from, to) = {
-                let state = self.state();
+                let state = self.0.state.lock();
                 if state.truncations != truncations {
                     entries.clear();
                     (bytes, next, truncations) = (0, start, state.truncations);
@@ -131,7 +128,7 @@ impl LogStore {
             let (disk, bytes_left) = (Arc::clone(&self.0.disk), bytes_max - bytes);
             let read = move || read_from_disk(&disk, from, to, bytes_left);
             let (read, size) = self.0.disk.run_blocking(read).await?;
-            if self.state().truncations != truncations {
+            if self.0.state.lock().truncations != truncations {
                 continue;
             }
             next = match read.last() {
@@ -147,7 +144,7 @@ impl LogStore {
     }
 
     pub fn sizes(&self) -> LogSizes {
-        self.state().sizes.clone()
+        self.0.state.lock().sizes.clone()
     }
 
     /// The votes of this node, which has this Raft id.
@@ -164,7 +161,7 @@ impl LogStore {
     ) -> io::Result<u64> {
         let reserved = self.0.budget.reserve(&batch).await;
         let number = {
-            let mut state = self.state();
+            let mut state = self.0.state.lock();
             state.appends += 1;
             state.appends
         };
@@ -243,7 +240,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.state().vote)
+        Ok(self.0.state.lock().vote)
     }
 }
 
@@ -251,7 +248,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let state = self.state();
+        let state = self.0.state.lock();
         Ok(LogState {
             last_purged_log_id: state.purged,
             last_log_id: state.last_log_id,
@@ -268,12 +265,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         put_message(&mut batch, Keyspace::Meta, keys::vote(), &message);
         self.0.disk.writer.write(&batch)?;
         // Before the fsync, so that streams that replicate for an older leader end at once.
-        self.state().vote = Some(*vote);
+        self.0.state.lock().vote = Some(*vote);
         self.0.vote_sync.sync(*vote, &self.0.disk.writer).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if committed.is_some() {
             state.committed = committed;
             state.committed_is_unsaved = true;
@@ -282,7 +279,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.state().committed)
+        Ok(self.0.state.lock().committed)
     }
 
     async fn append<I>(
@@ -303,7 +300,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             batch.put(Keyspace::Log, key, value);
         }
         {
-            let mut state = self.state();
+            let mut state = self.0.state.lock();
             if let (true, Some(committed)) = (state.committed_is_unsaved, state.committed) {
                 let committed = raft_codec::log_id_to_proto(&committed);
                 put_message(&mut batch, Keyspace::Meta, keys::committed(), &committed);
@@ -314,7 +311,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let number = self.queue_append(batch, callback).await?;
         let mut has_gap = false;
         {
-            let mut state = self.state();
+            let mut state = self.0.state.lock();
             for (entry, bytes) in written {
                 state.last_log_id = Some(entry.log_id);
                 state.sizes.append(entry.log_id.index, bytes);
@@ -338,7 +335,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.delete_range(Keyspace::Log, keys::entry(from), end);
         // No fsync here: the entries that replace these come later in the same write-ahead log.
         self.0.disk.writer.write(&batch)?;
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.truncate_cache(from);
         state.sizes.truncate(from);
         state.truncations += 1;
@@ -347,7 +344,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        let from = next_index(self.state().purged);
+        let from = next_index(self.0.state.lock().purged);
         let mut batch = WriteBatch::default();
         let mark = raft_codec::log_id_to_proto(&upto);
         put_message(&mut batch, Keyspace::Meta, keys::purged(), &mark);
@@ -355,7 +352,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.delete_range(Keyspace::Log, from, to);
         // No fsync here: the snapshot that replaces these entries was durable before it was announced.
         self.0.disk.writer.write(&batch)?;
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.purged = Some(upto);
         state.last_log_id = state.last_log_id.max(Some(upto));
         state.cache.purge(upto.index);

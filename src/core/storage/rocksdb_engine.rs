@@ -3,10 +3,11 @@
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
     DBRawIterator, DBRecoveryMode, Options, ReadOptions, SnapshotWithThreadMode,
@@ -102,7 +103,7 @@ impl RocksDbEngine {
 
     /// Only the disk thread writes and syncs, so a running node never waits for this lock.
     fn wal(&self) -> MutexGuard<'_, WalSync> {
-        self.wal.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wal.lock()
     }
 }
 

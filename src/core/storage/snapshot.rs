@@ -3,9 +3,10 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::durable_writer::PendingResult;
@@ -54,8 +55,7 @@ impl CurrentSnapshot {
     }
 
     pub fn get(&self) -> Option<Snapshot> {
-        let current = self.snapshot.lock();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        self.snapshot.lock().clone()
     }
 
     /// Makes this the current snapshot, unless a newer one was installed meanwhile. The state that it contains must be
@@ -71,10 +71,7 @@ impl CurrentSnapshot {
     }
 
     fn replace(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<Snapshot> {
-        let _publishing = self
-            .publishing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _publishing = self.publishing.lock();
         // Also keeps the old file open until the lock below is free: closing a removed file takes time.
         let before = self.get();
         if let Some(newer) = &before
@@ -84,7 +81,7 @@ impl CurrentSnapshot {
         }
         let snapshot = file.publish(&self.dir, &meta)?;
         let snapshot = Snapshot { meta, snapshot };
-        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot.clone());
+        *self.snapshot.lock() = Some(snapshot.clone());
         Ok(snapshot)
     }
 }

@@ -1,12 +1,13 @@
 //! Step 8 of a claim: applies committed log entries to the lock table, and stores the objects that they change.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{EntryPayload, OptionalSend};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 use super::durable_writer::WriteBudget;
@@ -70,7 +71,7 @@ impl AppliedTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, AppliedTableInner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -123,7 +124,7 @@ impl StateMachine {
     pub(crate) fn try_apply(&mut self, entry: &LogEntry) -> Option<BatchReply> {
         self.disk.writer.check_failure().ok()?;
         let table = self.table.clone();
-        let mut shared = table.0.try_lock().ok()?;
+        let mut shared = table.0.try_lock()?;
         let has_to_write =
             self.unfinished_write.is_some() || shared.table.unstored_percent() >= self.due_percent;
         (!has_to_write).then(|| self.apply_entry(&mut shared, entry).0)

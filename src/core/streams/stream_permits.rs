@@ -1,8 +1,9 @@
 //! Limits the streams and tunnels of sidecars, so that some connections remain for the other nodes. Teams divide the limit.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tonic::metadata::MetadataMap;
 
 use sidelock_table::collections::shares::Shares;
@@ -49,7 +50,7 @@ impl StreamPermits {
     }
 
     fn in_use(&self) -> MutexGuard<'_, Shares> {
-        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_use.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 //! overloaded. One probe then answers them all, and the leader gets no further connections.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 use tonic::transport::Endpoint;
@@ -39,7 +40,7 @@ impl Reachability {
     /// Why the member at this address does not count as reachable.
     pub async fn check(&self, address: &str, ping_timeout: Duration) -> Result<(), String> {
         let last = {
-            let mut probes = self.probes.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut probes = self.probes.lock();
             Arc::clone(probes.entry(address.to_owned()).or_default())
         };
         let mut last = last.lock().await;

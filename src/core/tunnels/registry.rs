@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use sidelock_config::limits::{TUNNELS_LISTED_MAX, TUNNELS_PER_CONNECTION_MAX};
 use sidelock_wire::v1;
@@ -58,7 +60,7 @@ impl TunnelRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, Tunnels> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::response::sse::Event;
+use parking_lot::Mutex;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::sleep;
 
@@ -58,7 +59,7 @@ impl LockFeeds {
     where
         F: Future<Output = FeedItem> + Send + 'static,
     {
-        let mut senders = self.senders();
+        let mut senders = self.0.lock();
         if let Some(sender) = senders.get(name) {
             return Subscription(sender.subscribe());
         }
@@ -78,16 +79,12 @@ impl LockFeeds {
     async fn remove_when_unused(&self, name: &LockName, sender: &broadcast::Sender<FeedItem>) {
         loop {
             sender.closed().await;
-            let mut senders = self.senders();
+            let mut senders = self.0.lock();
             if sender.receiver_count() == 0 {
                 senders.remove(name);
                 return;
             }
         }
-    }
-
-    fn senders(&self) -> MutexGuard<'_, BTreeMap<LockName, broadcast::Sender<FeedItem>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

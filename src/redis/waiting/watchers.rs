@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 
@@ -93,7 +94,7 @@ impl Watchers {
 
     /// `None` if too many locks are watched.
     fn subscribe(self: &Arc<Self>, lock: &LockName) -> Option<watch::Receiver<bool>> {
-        let mut watched = self.watched();
+        let mut watched = self.watched.lock();
         if let Some(state) = watched.get(lock) {
             return Some(state.subscribe());
         }
@@ -165,15 +166,11 @@ impl Watchers {
     }
 
     fn forget_if_unwanted(&self, lock: &LockName) -> bool {
-        let mut watched = self.watched();
+        let mut watched = self.watched.lock();
         let is_unwanted = watched.get(lock).is_none_or(watch::Sender::is_closed);
         if is_unwanted {
             watched.remove(lock);
         }
         is_unwanted
-    }
-
-    fn watched(&self) -> MutexGuard<'_, BTreeMap<LockName, watch::Sender<bool>>> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

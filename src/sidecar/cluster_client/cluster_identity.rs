@@ -1,7 +1,9 @@
 //! The cluster that this sidecar uses: that of the first node that answered. If it is restored from a backup, the sidecar
 //! follows its successor, and never goes back.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_wire::v1;
@@ -117,7 +119,7 @@ impl ClusterIdentity {
     }
 
     fn lock(&self) -> MutexGuard<'_, IdentityState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,12 +4,13 @@
 //! between.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
+use parking_lot::MutexGuard;
 use prost::Message;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

@@ -5,10 +5,11 @@
 //! sidecar has a link to each node.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -189,9 +190,7 @@ impl Links {
     }
 
     pub(super) fn ping_delay(&self) -> MutexGuard<'_, PingDelay> {
-        self.ping_delay
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.ping_delay.lock()
     }
 
     /// Returns when the nodes have had the time to serve all their sidecars. See [`PingDelay`].

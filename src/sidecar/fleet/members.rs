@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prost::Message;
 use rand::Rng;
 use tokio::sync::watch;
@@ -48,36 +49,24 @@ impl Member {
 
     /// A call uses the cluster.
     pub fn touch(&self, now: Instant) {
-        *self
-            .last_used
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = now;
+        *self.last_used.lock() = now;
     }
 
     /// Whether the cluster is out, or has lately failed to answer in time.
     pub(super) fn is_silent(&self, now: Instant) -> bool {
-        self.driver.current_mode() != SidecarMode::Normal || now < *self.silent_until()
+        self.driver.current_mode() != SidecarMode::Normal || now < *self.silent_until.lock()
     }
 
     /// Does not prolong an earlier mark: nobody waits for a silent cluster, so it could never lose the mark.
     pub(super) fn mark_silent(&self, now: Instant, duration: Duration) {
         if !self.is_silent(now) {
-            *self.silent_until() = now + duration;
+            *self.silent_until.lock() = now + duration;
         }
-    }
-
-    fn silent_until(&self) -> MutexGuard<'_, Instant> {
-        self.silent_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether no call has used the cluster for long.
     pub fn is_idle(self: &Arc<Self>, now: Instant) -> bool {
-        let last_used = *self
-            .last_used
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let last_used = *self.last_used.lock();
         Arc::strong_count(self) == 1 && now.since(last_used) >= IDLE_TIMEOUT
     }
 }
@@ -120,12 +109,6 @@ impl MemberStarter {
         }
     }
 
-    fn saved_clusters(&self) -> MutexGuard<'_, BTreeSet<OsString>> {
-        self.saved_clusters
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a driver for a cluster of the fleet. If the state directory has claims there, the driver continues with them.
     pub fn start(
         &self,
@@ -143,7 +126,7 @@ impl MemberStarter {
         config.lock_manager.node_count = config.core_addresses.len();
         config.lock_manager.rng_seed = rand::rng().random();
         // Drivers with saved claims start with the process. Any other starts during a call, which must not block.
-        let may_block = self.saved_clusters().remove(OsStr::new(name)) || self.is_in_memory;
+        let may_block = self.saved_clusters.lock().remove(OsStr::new(name)) || self.is_in_memory;
         let started = match self.cluster_dir(name) {
             Some(dir) if !may_block => {
                 Driver::start_saving(config.clone(), self.clock.clone(), dir)
@@ -160,7 +143,7 @@ impl MemberStarter {
 
     /// Whether an earlier process of this sidecar has left claims at a cluster.
     pub fn has_saved_claims(&self, name: &str) -> bool {
-        self.saved_clusters().contains(OsStr::new(name))
+        self.saved_clusters.lock().contains(OsStr::new(name))
     }
 
     fn cluster_dir(&self, name: &str) -> Option<PathBuf> {

@@ -5,9 +5,10 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use super::record::SavedRecord;
@@ -165,7 +166,7 @@ impl StateWriter {
 
     fn inline(&self) -> Option<MutexGuard<'_, InlineWriter>> {
         let inline = self.inline.as_ref()?;
-        Some(inline.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(inline.lock())
     }
 
     /// Whether [`Self::save`] returns before the records are written.
@@ -252,14 +253,15 @@ impl Shared {
     }
 
     fn queue(&self) -> MutexGuard<'_, WriteQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Returns false if no write will follow.
     fn wait_for_work(&self) -> bool {
         let is_idle = |queue: &mut WriteQueue| queue.next.is_none() && !queue.is_closed;
-        let queue = self.has_work.wait_while(self.queue(), is_idle);
-        queue.unwrap_or_else(PoisonError::into_inner).next.is_some()
+        let mut queue = self.queue();
+        self.has_work.wait_while(&mut queue, is_idle);
+        queue.next.is_some()
     }
 
     fn write_next(&self, target: &mut Target) {

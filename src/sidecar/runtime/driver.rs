@@ -5,12 +5,13 @@ use std::collections::HashMap;
 use std::io;
 use std::marker::PhantomData;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot, watch};
@@ -389,7 +390,7 @@ impl Driver {
     }
 
     fn tasks(&self) -> MutexGuard<'_, Option<JoinSet<()>>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 
     /// One step of the lock manager, and everything that follows from it.
@@ -565,9 +566,7 @@ impl Driver {
     }
 
     fn policy_copy(&self) -> MutexGuard<'_, PolicyCopy> {
-        self.policy_copy
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.policy_copy.lock()
     }
 
     /// Logs the mode and wakes everybody who waits for it, if it has changed.
@@ -597,7 +596,7 @@ impl Driver {
 
     /// The lock is held only for short steps. The state is used again even after a panic.
     fn lock_state(&self) -> MutexGuard<'_, DriverState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -611,9 +610,7 @@ impl StreamHost for Driver {
     }
 
     fn node_directory(&self) -> MutexGuard<'_, NodeDirectory> {
-        self.node_directory
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.node_directory.lock()
     }
 
     fn links(&self) -> &Links {

@@ -1,8 +1,10 @@
 //! Turns the lock manager's telemetry events into metrics, contention statistics and traces.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::service::{QueueEntry, Sampling};
 use crate::telemetry_event::{EndedWait, TelemetryEvent, TracedHold};
@@ -74,7 +76,7 @@ impl SidecarTelemetry {
         if events.is_empty() {
             return;
         }
-        let mut tracked = self.state();
+        let mut tracked = self.state.lock();
         for event in events {
             self.record_event(&mut tracked, now, event);
         }
@@ -82,12 +84,12 @@ impl SidecarTelemetry {
 
     /// Gives access to the contention statistics.
     pub(crate) fn contention<R>(&self, look: impl FnOnce(&mut ContentionTracker) -> R) -> R {
-        look(&mut self.state().contention)
+        look(&mut self.state.lock().contention)
     }
 
     /// The failed attempts since the last call, with the cluster's names of their locks.
     pub(crate) fn take_attempts(&self, now: Instant) -> Vec<FailedAttempts> {
-        let attempts = std::mem::take(&mut self.state().attempts);
+        let attempts = std::mem::take(&mut self.state.lock().attempts);
         let reports = attempts.into_values().filter_map(|(mut attempts, at)| {
             attempts.lock.name = self.name_prefix.add(&attempts.lock.name).ok()?;
             attempts.ended_ago = now.since(at);
@@ -99,11 +101,7 @@ impl SidecarTelemetry {
     /// The policies of the cluster have changed.
     pub(crate) fn set_wait_budgets(&self, policies: &PolicySet) {
         let counters = self.metrics.wait_budget_exceeded();
-        self.state().wait_budgets.replace(policies, counters);
-    }
-
-    fn state(&self) -> MutexGuard<'_, TelemetryState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().wait_budgets.replace(policies, counters);
     }
 
     /// Returns whether the wait exceeds a budget.

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sidelock_testkit::sidecar::linearizability::{self, Grant, Mode};
@@ -58,18 +59,18 @@ impl Record {
     }
 
     fn at<R>(&self, lock: usize, act: impl FnOnce(&mut Vec<Grant>, &mut Guarded) -> R) -> R {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         let (grants, guarded) = locks.entry(lock).or_default();
         act(grants, guarded)
     }
 
     fn count_grant(&self, kind: Kind) {
-        let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = self.kinds.lock();
         *kinds.entry(kind).or_default() += 1;
     }
 
     pub fn verdict(&self) -> Verdict {
-        let locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let locks = self.locks.lock();
         let sum =
             |what: fn(&Guarded) -> u64| locks.values().map(|(_, guarded)| what(guarded)).sum();
         let broken = locks.iter().filter_map(|(lock, (grants, _))| {
@@ -84,11 +85,7 @@ impl Record {
             updates: sum(Guarded::updates),
             refused: sum(|guarded| guarded.refused),
             unknown: self.unknown.load(Ordering::Relaxed),
-            kinds: self
-                .kinds
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone(),
+            kinds: self.kinds.lock().clone(),
         }
     }
 }

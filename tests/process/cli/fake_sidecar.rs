@@ -3,9 +3,10 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use serde_json::{Value, json};
 
 /// How the fake sidecar answers.
@@ -77,17 +78,13 @@ impl FakeSidecar {
 
     /// Revokes the claim and answers pending long polls.
     pub fn revoke(&self) {
-        *self.received.revoked.lock().expect("no panic under it") = true;
+        *self.received.revoked.lock() = true;
         self.received.changed.notify_all();
     }
 
     /// Method, path and body of all requests so far.
     pub fn requests(&self) -> Vec<(String, Value)> {
-        self.received
-            .lines
-            .lock()
-            .expect("no panic under it")
-            .clone()
+        self.received.lines.lock().clone()
     }
 
     /// Waits for a request that starts with this text.
@@ -114,12 +111,11 @@ fn count(lines: &[(String, Value)], start: &str) -> usize {
 
 impl Requests {
     fn wait(&self, come: impl Fn(&[(String, Value)]) -> bool, what: &str) {
-        let lines = self.lines.lock().expect("no panic under it");
+        let mut lines = self.lines.lock();
         let bound = Duration::from_secs(60);
         let waited = self
             .more
-            .wait_timeout_while(lines, bound, |lines| !come(lines));
-        let (_lines, waited) = waited.expect("no panic under it");
+            .wait_while_for(&mut lines, |lines| !come(lines), bound);
         assert!(!waited.timed_out(), "no {what} within {bound:?}");
     }
 }
@@ -173,7 +169,7 @@ fn serve(stream: TcpStream, behavior: Behavior, lease_ms: u64, received: &Reques
         other => other,
     };
     let claims = {
-        let mut lines = received.lines.lock().expect("no panic under it");
+        let mut lines = received.lines.lock();
         lines.push((format!("{method} {path}"), body));
         count(&lines, "PUT")
     };
@@ -188,9 +184,9 @@ fn serve(stream: TcpStream, behavior: Behavior, lease_ms: u64, received: &Reques
     }
 
     // Only long polls wait for the revocation.
-    let mut revoked = received.revoked.lock().expect("no panic under it");
+    let mut revoked = received.revoked.lock();
     while behavior == Behavior::Revoke && method == "GET" && !*revoked {
-        revoked = received.changed.wait(revoked).expect("no panic under it");
+        received.changed.wait(&mut revoked);
     }
     let now = if behavior == Behavior::Revoke && !*revoked {
         Behavior::Good

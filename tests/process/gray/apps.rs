@@ -2,9 +2,10 @@
 //! free locks. Rivals try the held locks, and compete for one more. Further holders share one Redis connection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::seq::IndexedRandom;
 use sidelock_testkit::sidecar::linearizability::{Grant, Mode};
 use tokio::time::sleep;
@@ -83,7 +84,7 @@ impl Apps {
     }
 
     pub fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 
     /// Whether each kind of claim has been granted at each sidecar after this time.

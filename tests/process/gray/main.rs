@@ -12,9 +12,9 @@ mod verdict;
 use std::error::Error;
 use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
-use std::sync::Mutex;
 
 use clap::Parser;
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -113,7 +113,7 @@ fn chosen(args: &Args) -> Fallible<Vec<String>> {
 /// Prints a line for each run, and returns how many have failed.
 fn run_all(names: &[String], jobs: usize) -> usize {
     let waiting = Mutex::new(names.iter());
-    let next = || waiting.lock().ok()?.next();
+    let next = || waiting.lock().next();
     let has_passed = |name: &&String| {
         run_isolated(name).unwrap_or_else(|why| {
             println!("{name:<24} FAILED to start: {why}");

@@ -1,6 +1,6 @@
 //! Exporters obey the collector's answers, and send the rest before the process ends.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -8,6 +8,7 @@ use axum::http::{StatusCode, Uri};
 use opentelemetry_proto::tonic::collector::logs::v1::{
     ExportLogsPartialSuccess, ExportLogsServiceResponse,
 };
+use parking_lot::Mutex;
 use prost::Message;
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 use sidelock_testkit::cluster::wait::{in_time, until};
@@ -23,7 +24,7 @@ async fn answer_once(status: StatusCode, answer: Vec<u8>) -> (Requests, Processe
     let requests = Requests::default();
     let seen = Arc::clone(&requests);
     let router = axum::Router::new().fallback(move |uri: Uri, body: Bytes| {
-        let mut seen = seen.lock().expect("nobody panics with it");
+        let mut seen = seen.lock();
         let is_first = seen.iter().all(|(_, path, _)| path != uri.path());
         let body = String::from_utf8_lossy(&body).into_owned();
         seen.push((BootClock.now(), uri.path().to_owned(), body));
@@ -53,7 +54,7 @@ async fn answer_once(status: StatusCode, answer: Vec<u8>) -> (Requests, Processe
 
 /// When the first request to this path arrived, and each repetition of it.
 fn attempts(requests: &Requests, path: &str) -> Vec<Instant> {
-    let requests = requests.lock().expect("nobody panics with it");
+    let requests = requests.lock();
     let first = requests
         .iter()
         .find(|(_, to, _)| to == path)
@@ -92,7 +93,7 @@ async fn refused_records_count_as_lost_and_do_not_hold_up_later_ones() {
             .claim(&sidecar, "c2", waiting("second-lock", 30_000), "")
             .await;
         let arrived = async || {
-            let requests = requests.lock().unwrap();
+            let requests = requests.lock();
             requests
                 .iter()
                 .position(|(_, path, body)| path == "/v1/logs" && body.contains("second-lock"))

@@ -1,6 +1,6 @@
 //! An OTLP collector for tests: it accepts gRPC and HTTP, and keeps all spans, metrics and log records.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -29,6 +29,7 @@ use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use opentelemetry_proto::tonic::metrics::v1::Metric;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -126,17 +127,17 @@ impl Collector {
 
     /// All spans, with their services.
     pub fn spans(&self) -> Vec<(String, Span)> {
-        self.0.spans.lock().expect("nobody panics with it").clone()
+        self.0.spans.lock().clone()
     }
 
     /// All log records, in the order in which they came.
     pub fn logs(&self) -> Vec<LogRecord> {
-        self.0.logs.lock().expect("nobody panics with it").clone()
+        self.0.logs.lock().clone()
     }
 
     /// The newest value of a metric.
     pub fn metric(&self, service: &str, name: &str) -> Option<Metric> {
-        let metrics = self.0.metrics.lock().expect("nobody panics with it");
+        let metrics = self.0.metrics.lock();
         let mut found = metrics.iter().rev();
         let found = found.find(|(of, metric)| of == service && metric.name == name);
         found.map(|(_, metric)| metric.clone())
@@ -150,7 +151,7 @@ impl Collector {
     }
 
     fn take_spans(&self, request: ExportTraceServiceRequest) {
-        let mut spans = self.0.spans.lock().expect("nobody panics with it");
+        let mut spans = self.0.spans.lock();
         for of in request.resource_spans {
             let service = service(of.resource.as_ref());
             let sent = of.scope_spans.into_iter().flat_map(|scope| scope.spans);
@@ -161,7 +162,7 @@ impl Collector {
     }
 
     fn take_logs(&self, request: ExportLogsServiceRequest) {
-        let mut logs = self.0.logs.lock().expect("nobody panics with it");
+        let mut logs = self.0.logs.lock();
         for of in request.resource_logs {
             assert_eq!(service(of.resource.as_ref()), "sidelock-core");
             logs.extend(
@@ -175,7 +176,7 @@ impl Collector {
     }
 
     fn take_metrics(&self, request: ExportMetricsServiceRequest) {
-        let mut metrics = self.0.metrics.lock().expect("nobody panics with it");
+        let mut metrics = self.0.metrics.lock();
         for of in request.resource_metrics {
             let service = service(of.resource.as_ref());
             let sent = of.scope_metrics.into_iter().flat_map(|scope| scope.metrics);

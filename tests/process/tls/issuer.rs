@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
 use sidelock::tls::connector::Connector;
@@ -89,7 +90,7 @@ impl Issuer {
     }
 
     fn published(&self) -> MutexGuard<'_, Published> {
-        self.published.lock().expect("no handler panics")
+        self.published.lock()
     }
 }
 

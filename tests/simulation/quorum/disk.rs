@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::StdRng;
 use sidelock::platform::storage_engine::{
@@ -59,7 +60,7 @@ fn apply(content: &mut Content, batch: &WriteBatch) {
 
 impl Disk {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// With `None`, the simulation chooses the time of each fsync again, also of those that are running.
@@ -288,7 +289,7 @@ mod tests {
         let sync = |disk: &Disk| {
             let results = Arc::clone(&results);
             disk.when_durable(Box::new(move |synced| {
-                results.lock().expect("no panic").push(synced.is_ok());
+                results.lock().push(synced.is_ok());
             }));
         };
         put(&disk, 1);
@@ -299,6 +300,6 @@ mod tests {
         disk.crash(&mut StdRng::seed_from_u64(1));
         sync(&disk);
         disk.tick(2, || 0, false);
-        assert_eq!(*results.lock().expect("no panic"), [false, false, true]);
+        assert_eq!(*results.lock(), [false, false, true]);
     }
 }

@@ -1,7 +1,9 @@
 //! The settings of a simulated node. Only its access rules change.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use sidelock::core::settings::setting::{Setting, SettingsSource};
 use sidelock::wire::v1::NodeSettings;
@@ -22,11 +24,11 @@ pub struct SimulatedSettings(Arc<Mutex<Rules>>);
 
 impl SimulatedSettings {
     pub fn rules(&self) -> Rules {
-        *self.0.lock().expect("no panic")
+        *self.0.lock()
     }
 
     pub fn set_rules(&self, rules: Rules) {
-        *self.0.lock().expect("no panic") = rules;
+        *self.0.lock() = rules;
     }
 }
 

@@ -1,8 +1,9 @@
 //! Operators and resources make linearizable reads at nodes. No answer may show a holder that another one had followed before
 //! the read began, or call its token current. Unlike the answers of sidecars, these are right with any clocks.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rand::Rng;
 use sidelock::table::claim::Mode;
 use sidelock::table::id::{LockName, Token};

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 use sidelock::platform::clock::{BootClock, Clock};
 
@@ -168,7 +169,7 @@ fn run_seeds(test: &str, seeds: u64) -> Coverage {
             scope.spawn(run_seeds);
         }
     });
-    let Results { coverage, failures } = results.into_inner().expect("no panic");
+    let Results { coverage, failures } = results.into_inner();
     let (passed, failed) = (coverage.count("runs"), Vec::from_iter(failures.keys()));
     println!("{test}: {passed} seeds from {first} passed:{coverage}");
     for (seed, output) in &failures {

@@ -558,7 +558,6 @@ fn raft_config(timings: RaftTimings, retention: LogRetention) -> openraft::Confi
         // to elect a leader that lacks them. An empty disk has another Raft id.
         allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(retention.entries_per_snapshot),
-        replication_lag_threshold: 2 * retention.entries_per_snapshot,
         max_in_snapshot_log_to_keep: retention.entries_retained,
         purge_batch_size: retention.entries_retained.clamp(1, PURGE_ENTRIES_MAX),
         max_payload_entries: APPEND_ENTRIES_MAX,

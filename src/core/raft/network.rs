@@ -211,7 +211,7 @@ pub struct PeerLink {
     route: v1::Route,
     channels: PeerChannels,
     peer_addresses: PeerAddresses,
-    /// The node's address when this link was created. openraft keeps the link even if the node gets another address.
+    /// The node's address when this link was created. An address in `peer_addresses` takes precedence.
     initial_address: String,
     /// Whether the last heartbeat failed.
     is_unreachable: bool,

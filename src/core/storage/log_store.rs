@@ -8,7 +8,6 @@ use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -213,30 +212,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         self.read_entries(start, end, READ_BYTES_MAX).await
-    }
-
-    /// Reads in chunks, because a node that was away may have to apply many entries.
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        let (start, end) = range_bounds(&range);
-        let log = self.clone();
-        let chunks = stream::try_unfold(start, move |next| {
-            let log = log.clone();
-            async move {
-                let chunk = log.read_entries(next, end, READ_BYTES_MAX).await?;
-                let Some(last) = chunk.last().filter(|_| next < end) else {
-                    return Ok(None);
-                };
-                let next = last.log_id.index + 1;
-                Ok::<_, io::Error>(Some((stream::iter(chunk).map(Ok), next)))
-            }
-        });
-        chunks.try_flatten().boxed()
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -19,7 +19,7 @@ use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::Consistency;
-use sidelock_telemetry::audit::{self, ActionResult, OperatorAction, PendingAction};
+use sidelock_telemetry::logging::audit::{self, ActionResult, OperatorAction, PendingAction};
 use sidelock_views::freshness::{Freshness, UNKNOWN_AGE_MS};
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_wire::queries::{AnyOutput, AnyQuery};

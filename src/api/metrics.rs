@@ -3,8 +3,8 @@
 use axum::http::{Method, StatusCode};
 
 use sidelock_sidecar::service::{Sidecar, SidecarMode};
-use sidelock_telemetry::registry::Registry;
-use sidelock_telemetry::sidecar_metrics::{SidecarMetrics, SidecarStats};
+use sidelock_telemetry::metrics::registry::Registry;
+use sidelock_telemetry::metrics::sidecar_metrics::{SidecarMetrics, SidecarStats};
 
 /// Counts a request when its response begins.
 pub(super) fn count_request(

@@ -14,8 +14,9 @@ use sidelock_sidecar::service::{
 };
 use sidelock_table::claim::ClaimSummary;
 use sidelock_table::id::{ClaimId, OwnerId};
-use sidelock_telemetry::traces::{self, PendingSpan, SpanHandle};
-use sidelock_telemetry::{names, propagation};
+use sidelock_telemetry::names;
+use sidelock_telemetry::spans::propagation;
+use sidelock_telemetry::spans::traces::{self, PendingSpan, SpanHandle};
 use sidelock_views::problem::{Problem, ProblemCode};
 
 /// The trace of a request.

@@ -15,7 +15,7 @@ use crate::config::duration;
 use crate::platform::detached;
 use crate::table::duration::millis;
 use crate::table::id::ClaimId;
-use crate::telemetry::output::STDOUT;
+use crate::telemetry::logging::output::STDOUT;
 use crate::views::policies::{PolicyList, TtlRule};
 
 /// A sidecar answers from its copy of the policies. A new one waits for up to 3 s for that copy.

@@ -21,8 +21,8 @@ use crate::config::file::{self, OptionScope};
 use crate::config::{inert_text, needed_options};
 use crate::mutants::{self, Mutant};
 use crate::platform::{file_descriptors, runtime_thread};
-use crate::telemetry::logs::LogOptions;
-use crate::telemetry::{logs, output, panics};
+use crate::telemetry::logging::logs::LogOptions;
+use crate::telemetry::logging::{logs, output, panics};
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
@@ -165,7 +165,7 @@ fn run_server(
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
     let result = runtime_thread::block_on(&runtime, command);
-    runtime_thread::block_on(&runtime, crate::telemetry::exit_flush::flush());
+    runtime_thread::block_on(&runtime, crate::telemetry::otlp::exit_flush::flush());
     // Dropping the runtime would wait without a limit for a thread that hangs on a disk.
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
     result

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use crate::config::inert_text::escape_lines;
 use crate::core::backup::error::BackupError;
-use crate::telemetry::output::STDERR;
+use crate::telemetry::logging::output::STDERR;
 
 pub const OK: u8 = 0;
 /// The answer is "no", or the command failed for a reason without a code of its own.

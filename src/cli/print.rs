@@ -12,7 +12,7 @@ use tokio::net::unix::pipe;
 use super::exit::{self, CommandResult, Failure};
 use crate::config::duration::HumanDuration;
 use crate::config::{inert_text, prefix};
-use crate::telemetry::output::{STDERR, STDOUT};
+use crate::telemetry::logging::output::{STDERR, STDOUT};
 
 /// Prints a table, or `empty` if it has no rows.
 pub fn table(headings: &[&str], rows: Vec<Vec<String>>, empty: &str) -> CommandResult {

@@ -30,7 +30,7 @@ use crate::replica::applied_times::AppliedTimesLog;
 use crate::replica::replicated_table::ReplicatedTable;
 use sidelock_platform::clock::SharedClock;
 use sidelock_platform::delay_gauge::DelayGauge;
-use sidelock_telemetry::core_metrics::CoreMetrics;
+use sidelock_telemetry::metrics::core_metrics::CoreMetrics;
 
 /// Time for the Raft group to stop after a failure.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -35,7 +35,7 @@ use sidelock_platform::file_descriptors;
 use sidelock_platform::listener;
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_platform::memory_limit;
-use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
+use sidelock_telemetry::metrics::core_metrics::{CoreMetrics, CountedEvent};
 use sidelock_tls::connection::Connection;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::dispatcher::{ConnectionDispatcher, Destination};

@@ -36,8 +36,9 @@ use super::timings::STORE_TIMEOUT;
 use sidelock_config::limits;
 use sidelock_platform::clock::SharedClock;
 use sidelock_platform::delay_gauge::DelayGauge;
-use sidelock_telemetry::core_metrics::CoreMetrics;
-use sidelock_telemetry::{audit, metrics_push};
+use sidelock_telemetry::logging::audit;
+use sidelock_telemetry::metrics::core_metrics::CoreMetrics;
+use sidelock_telemetry::metrics::metrics_push;
 use sidelock_tls::connector::Connector;
 
 /// Time for each task to end when the node stops.

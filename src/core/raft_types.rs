@@ -9,7 +9,7 @@ use openraft::alias;
 use prost::Message;
 
 use sidelock_table::{Command, Reply};
-use sidelock_telemetry::traces::SpanHandle;
+use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_wire::convert::disk::{self as stored, StoredDataError};
 use sidelock_wire::disk;
 

@@ -6,10 +6,10 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-use super::connection::Connection;
-use super::executor::Executor;
-use super::listing::Listing;
-use super::socket_loop::SocketLoop;
+use crate::commands::listing::Listing;
+use crate::connections::connection::Connection;
+use crate::connections::socket_loop::SocketLoop;
+use crate::transactions::executor::Executor;
 use sidelock_config::api_token::ApiToken;
 use sidelock_config::limits::{REDIS_CONNECTION_BYTES, SHUTDOWN_GRACE};
 use sidelock_config::watched_file::WatchedFile;

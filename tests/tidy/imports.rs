@@ -72,7 +72,11 @@ fn files_do_not_import_each_other_in_a_cycle() {
 #[test]
 fn only_core_uses_the_raft_library() {
     // The log filter names a module of the library, but its package does not depend on it.
-    assert_used_only_in(&["telemetry/logs.rs", "core/"], "src", &["openraft::"]);
+    assert_used_only_in(
+        &["telemetry/logging/logs.rs", "core/"],
+        "src",
+        &["openraft::"],
+    );
 }
 
 /// Elsewhere errors are typed. Clients may read statuses, and `json.rs` has those of successful responses.
@@ -83,7 +87,7 @@ fn one_file_of_each_server_gives_errors_their_http_status() {
         "api/metrics.rs",
         "http/json.rs",
         "cli/",
-        "telemetry/otlp_failure.rs",
+        "telemetry/otlp/otlp_failure.rs",
         "tls/",
     ];
     assert_used_only_in(&files, "src", &["StatusCode"]);

@@ -10,7 +10,7 @@ use sidelock::sidecar::runtime::driver::{Config, Driver};
 use sidelock::sidecar::service::{ClaimRequest, ClusterScope, TraceContext};
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::id::{ClaimId, LockName};
-use sidelock::telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock::telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock::tls::credentials::Credentials;
 
 /// Longer than any run, so that the app never renews.

@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::OnceCell;
 
 use sidelock::platform::clock::{BootClock, Clock};
-use sidelock::telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock::telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock::tls::credentials::{CredentialFiles, Credentials};
 
 use crate::clients::session::{SimulatedSidecar, await_turn};

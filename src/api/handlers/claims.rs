@@ -31,7 +31,7 @@ use sidelock_sidecar::service::{
     Unavailable,
 };
 use sidelock_table::id::ClaimId;
-use sidelock_telemetry::sidecar_metrics::DecisionOutcome;
+use sidelock_telemetry::metrics::sidecar_metrics::DecisionOutcome;
 use sidelock_views::problem::Problem;
 
 /// A decision is late if it comes this much after the end of the claim's wait.

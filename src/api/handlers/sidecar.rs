@@ -17,7 +17,7 @@ use sidelock_http::json::{ACCEPTED, HealthBody, OK, json_response};
 use sidelock_http::request::body::read_optional_body;
 use sidelock_sidecar::service::Sidecar;
 use sidelock_sidecar::service::{ModeReason, Unavailable};
-use sidelock_telemetry::registry::OPENMETRICS_MEDIA_TYPE;
+use sidelock_telemetry::metrics::registry::OPENMETRICS_MEDIA_TYPE;
 use sidelock_ui as ui;
 use sidelock_views::problem::Problem;
 

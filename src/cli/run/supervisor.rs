@@ -18,7 +18,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
 use crate::platform::clock::{BootClock, Clock, Instant};
-use crate::telemetry::output::{self, STDERR};
+use crate::telemetry::logging::output::{self, STDERR};
 
 /// Timers do not count the time during which the machine is suspended, but deadlines do. So no sleep is longer than this.
 const SLEEP_MAX: Duration = Duration::from_millis(100);

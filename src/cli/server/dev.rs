@@ -32,7 +32,7 @@ use crate::platform::{memory_limit, private_files};
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
 use crate::sidecar::service::Sidecar;
-use crate::telemetry::logs::LogOptions;
+use crate::telemetry::logging::logs::LogOptions;
 
 /// How often to check whether the sidecar has its session.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

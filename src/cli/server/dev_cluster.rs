@@ -21,7 +21,7 @@ use crate::cli::client::{Client, ServerKind};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::print;
 use crate::config::address::ListenAddress;
-use crate::telemetry::logs::LogOptions;
+use crate::telemetry::logging::logs::LogOptions;
 use crate::views::cluster::ClusterStatusBody;
 
 /// The ports of the next node and of the next sidecar are higher by this.

@@ -11,8 +11,8 @@ use tokio::process::{Child, Command};
 use crate::cli::page_args::TRACE_URL_VARIABLE;
 use crate::cli::print;
 use crate::platform::os::{OperatingSystem as _, Os};
-use crate::telemetry::logs::{self, LogOptions};
-use crate::telemetry::output::STDERR;
+use crate::telemetry::logging::logs::{self, LogOptions};
+use crate::telemetry::logging::output::STDERR;
 use crate::ui::TraceUrl;
 
 /// The process id of the parent, in the environment of a child.

@@ -11,7 +11,7 @@ use crate::config::api_token::ApiToken;
 use crate::config::watched_file::WatchedFile;
 use crate::redis;
 use crate::sidecar::service::Sidecar;
-use crate::telemetry::metrics_push;
+use crate::telemetry::metrics::metrics_push;
 
 /// The listeners and settings of a sidecar's HTTP server.
 pub struct LocalApiServer {

@@ -13,7 +13,7 @@ use super::context::AdminContext;
 use super::problem::task_ended;
 use super::routing::forward::forwarded_operator;
 use sidelock_http::server::ClientConnection;
-use sidelock_telemetry::audit::{ActionResult, OperatorAction, PendingAction};
+use sidelock_telemetry::logging::audit::{ActionResult, OperatorAction, PendingAction};
 use sidelock_views::problem::{Problem, ProblemCode};
 
 /// Reads that only operators may make.

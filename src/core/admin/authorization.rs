@@ -20,7 +20,7 @@ use sidelock_config::limits;
 use sidelock_http::json_object::parse_document;
 use sidelock_http::request::body::{check_content_type, collect_body};
 use sidelock_http::server::{ClientConnection, check_admitted};
-use sidelock_telemetry::audit::BodyExcerpt;
+use sidelock_telemetry::logging::audit::BodyExcerpt;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_ui as ui;
 use sidelock_views::backup::RESTORE_PATH;

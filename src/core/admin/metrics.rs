@@ -16,8 +16,8 @@ use crate::tunnels::registry::TunnelRegistry;
 use sidelock_platform::clock::{BootClock, Clock, RawClock};
 use sidelock_platform::memory_limit::LimitFiles;
 use sidelock_platform::os::{OperatingSystem as _, Os};
-use sidelock_telemetry::core_metrics::{CoreMetrics, CoreStats};
-use sidelock_telemetry::registry::Registry;
+use sidelock_telemetry::metrics::core_metrics::{CoreMetrics, CoreStats};
+use sidelock_telemetry::metrics::registry::Registry;
 use sidelock_tls::credentials::Credentials;
 
 /// Clones update the same metrics.

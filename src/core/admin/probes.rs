@@ -13,7 +13,7 @@ use crate::raft::history::ROLLBACK_ADVICE;
 use crate::raft::status::LogProgress;
 use sidelock_http::json::{HealthBody, OK, json_response};
 use sidelock_http::route::{ResponseFormat, Route};
-use sidelock_telemetry::registry::OPENMETRICS_MEDIA_TYPE;
+use sidelock_telemetry::metrics::registry::OPENMETRICS_MEDIA_TYPE;
 use sidelock_views::problem::{Problem, ProblemCode};
 
 pub(super) fn routes() -> Vec<Route<AdminContext>> {

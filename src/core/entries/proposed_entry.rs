@@ -14,7 +14,7 @@ use sidelock_table::command::{Command, Renewal};
 use sidelock_table::id::ClaimRef;
 use sidelock_table::reply::Reply;
 use sidelock_telemetry::names;
-use sidelock_telemetry::traces::SpanHandle;
+use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_wire::convert;
 
 /// The receiver of a reply.

@@ -20,7 +20,7 @@ use sidelock_table::command::{Command, Renewal, SequencedOperation};
 use sidelock_table::id::ClaimRef;
 use sidelock_table::reply::Reply;
 use sidelock_table::version::NEWEST;
-use sidelock_telemetry::traces::SpanHandle;
+use sidelock_telemetry::spans::traces::SpanHandle;
 
 /// How often the leader of a new cluster repeats the proposal of the table version.
 const FINALIZE_RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -38,7 +38,7 @@ use crate::timings::{RaftTimings, STORE_TIMEOUT};
 use sidelock_table::command::Command;
 use sidelock_table::duration::millis;
 use sidelock_table::reply::Reply;
-use sidelock_telemetry::traces::SpanHandle;
+use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_wire::v1;
 
 /// If an entry is not applied within this time, the outcome of the proposal counts as unknown.

@@ -17,7 +17,7 @@ use crate::raft::service::check_route;
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::duration::millis;
 use sidelock_table::id::Revision;
-use sidelock_telemetry::core_metrics::CountedEvent;
+use sidelock_telemetry::metrics::core_metrics::CountedEvent;
 use sidelock_timers::revision_ages::AgeSamples;
 use sidelock_wire::v1;
 use sidelock_wire::v1::timers_server::{Timers, TimersServer};

@@ -19,7 +19,7 @@ use sidelock_leader::history_retention::HistoryRetention;
 use sidelock_platform::clock::SharedClock;
 use sidelock_platform::delay_gauge::DelayGauge;
 use sidelock_table::id::Revision;
-use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
+use sidelock_telemetry::metrics::core_metrics::{CoreMetrics, CountedEvent};
 use sidelock_timers::expiry_timers::TICK_INTERVAL;
 
 /// The table that this node serves; `None` while the node belongs to no cluster.

@@ -10,7 +10,7 @@ use crate::auth::rules::Right;
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::{OpenSession, Operation};
 use sidelock_table::id::LOCK_NAME_BYTES_MAX;
-use sidelock_telemetry::core_metrics::CountedEvent;
+use sidelock_telemetry::metrics::core_metrics::CountedEvent;
 use sidelock_wire::v1;
 use sidelock_wire::v1::durable_request::Request;
 use sidelock_wire::v1::key_change::Change;

@@ -9,11 +9,11 @@ use opentelemetry_proto::tonic::logs::v1::{LogRecord, SeverityNumber};
 
 use sidelock_platform::clock::unix_nanos;
 use sidelock_table::views::locks::HistoryView;
-use sidelock_telemetry::core_metrics::CountedEvent;
-use sidelock_telemetry::log_export::{ExportedRecord, LogExport};
+use sidelock_telemetry::logging::log_export::{ExportedRecord, LogExport};
+use sidelock_telemetry::metrics::core_metrics::CountedEvent;
 use sidelock_telemetry::names;
-use sidelock_telemetry::otlp_config::BatchLimits;
-use sidelock_telemetry::otlp_sender::attribute;
+use sidelock_telemetry::otlp::otlp_config::BatchLimits;
+use sidelock_telemetry::otlp::otlp_sender::attribute;
 use sidelock_views::history::HistoryItemBody;
 
 pub type HistoryExport = LogExport<ExportedEvent>;

@@ -23,9 +23,9 @@ use sidelock_table::team::Team;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistoryView};
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
-use sidelock_telemetry::core_metrics::{CoreMetrics, CountedEvent};
+use sidelock_telemetry::metrics::core_metrics::{CoreMetrics, CountedEvent};
 use sidelock_telemetry::names;
-use sidelock_telemetry::traces::{self, SpanHandle};
+use sidelock_telemetry::spans::traces::{self, SpanHandle};
 
 /// Traced operations whose spans are kept until they are applied. The waits of further operations have no spans.
 const TRACED_OPERATIONS_MAX: usize = 65_536;

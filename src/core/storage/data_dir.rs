@@ -23,7 +23,7 @@ use super::stored_messages::{put_message, read_message};
 use crate::raft_types::Membership;
 use sidelock_platform::clock::{BootClock, SharedClock};
 use sidelock_platform::storage_engine::{Engine, Keyspace, SnapshotJob, Syncer, WriteBatch};
-use sidelock_telemetry::core_metrics::CoreMetrics;
+use sidelock_telemetry::metrics::core_metrics::CoreMetrics;
 use sidelock_wire::disk::VoterSettings;
 
 /// An open data directory. It stays locked against other processes until the last clone, log store and state machine

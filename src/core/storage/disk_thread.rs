@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_platform::storage_engine::{BackgroundJob, Engine, SyncCallback, Syncer};
-use sidelock_telemetry::core_metrics::CoreMetrics;
+use sidelock_telemetry::metrics::core_metrics::CoreMetrics;
 
 /// Requests before one fsync. Later ones wait for the next.
 const ROUND_REQUESTS_MAX: usize = 4096;

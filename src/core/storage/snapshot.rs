@@ -19,7 +19,7 @@ use crate::raft_codec;
 use crate::raft_types::{SnapshotMeta, TypeConfig};
 use sidelock_platform::backoff::Backoff;
 use sidelock_platform::storage_engine::{KeyReader, Keyspace};
-use sidelock_telemetry::core_metrics::CountedEvent;
+use sidelock_telemetry::metrics::core_metrics::CountedEvent;
 use sidelock_wire::disk;
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);

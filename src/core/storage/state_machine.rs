@@ -27,7 +27,7 @@ use crate::raft_types::{
 use sidelock_platform::storage_engine::{Keyspace, WriteBatch};
 use sidelock_table::{Command, Effect, Table};
 use sidelock_telemetry::names;
-use sidelock_telemetry::traces::SpanHandle;
+use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_wire::disk;
 
 /// Receives every applied entry in log order. The state machine calls it while it holds the table's lock, so it must be

@@ -13,7 +13,7 @@ use sidelock_leader::requests::call::{Call, Caller, Progress, Step};
 use sidelock_table::command::{BreakLock, Command};
 use sidelock_table::id::LockName;
 use sidelock_table::reply::{BreakReply, DurableReply, Reply as TableReply};
-use sidelock_telemetry::audit::{self, ActionResult, OperatorAction, PendingAction};
+use sidelock_telemetry::logging::audit::{self, ActionResult, OperatorAction, PendingAction};
 use sidelock_wire::v1;
 use sidelock_wire::v1::query_reply::Reply;
 

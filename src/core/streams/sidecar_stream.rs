@@ -48,7 +48,7 @@ use sidelock_table::team::Team;
 use sidelock_table::version::Feature;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::names;
-use sidelock_telemetry::traces::SpanHandle;
+use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_tls::address_book::KnownAddresses;
 use sidelock_tls::credentials::{CredentialChanges, Credentials};
 use sidelock_wire::convert::ConvertError;

@@ -26,8 +26,8 @@ use sidelock_http::request::body::collect_body;
 use sidelock_http::server::{Server, ServerLimits, ServerTls, method_not_allowed, render_problems};
 use sidelock_platform::file_descriptors;
 use sidelock_platform::memory_budget::MemoryBudget;
-use sidelock_telemetry::metrics_push;
-use sidelock_telemetry::registry::{OPENMETRICS_MEDIA_TYPE, OptionalGauge, Registry};
+use sidelock_telemetry::metrics::metrics_push;
+use sidelock_telemetry::metrics::registry::{OPENMETRICS_MEDIA_TYPE, OptionalGauge, Registry};
 use sidelock_tls::chain;
 use sidelock_views::problem::{Problem, ProblemCode};
 

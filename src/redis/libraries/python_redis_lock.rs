@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use crate::keyspace::Keyspace;
-use crate::reply::Reply;
+use crate::keys::keyspace::Keyspace;
+use crate::protocol::reply::Reply;
 
 pub const SIGNAL: &str = "1";
 

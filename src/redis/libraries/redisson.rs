@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 
-use crate::arguments::parse_integer;
-use crate::keyspace::Keyspace;
-use crate::reply::Reply;
-use crate::script_cache::Script;
-use crate::value::{HashField, Value};
+use crate::keys::keyspace::Keyspace;
+use crate::keys::value::{HashField, Value};
+use crate::lua::script_cache::Script;
+use crate::protocol::arguments::parse_integer;
+use crate::protocol::reply::Reply;
 
 pub const UNLOCK_MESSAGE: &str = "0";
 const CHANNEL: &str = "redisson_lock__channel:";

@@ -1,10 +1,10 @@
 //! A Redlock library sets the same key and value at each of its servers, and needs a majority. If these are sidecars of one
 //! cluster, the first has the lock, and the others refuse it. The library then reports a held lock, without an error.
 
-use crate::arguments::parse_integer;
-use crate::keyspace::Keyspace;
-use crate::step::Step;
-use crate::value::Value;
+use crate::keys::keyspace::Keyspace;
+use crate::keys::value::Value;
+use crate::protocol::arguments::parse_integer;
+use crate::transactions::step::Step;
 use sidelock_table::id::LockName;
 
 /// Random values have at least so many bytes. Shorter ones, such as `1`, are often the same for all clients.

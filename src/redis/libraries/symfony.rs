@@ -6,10 +6,10 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 
-use crate::arguments::{parse_float, parse_integer, syntax_error};
-use crate::keyspace::Keyspace;
-use crate::reply::Reply;
-use crate::value::{Members, Value};
+use crate::keys::keyspace::Keyspace;
+use crate::keys::value::{Members, Value};
+use crate::protocol::arguments::{parse_float, parse_integer, syntax_error};
+use crate::protocol::reply::Reply;
 
 /// Each PHP process sets this key for a millisecond, to learn whether scripts can write after `TIME`.
 const PROBE: &[u8] = b"symfony_check_support_time";

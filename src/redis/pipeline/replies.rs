@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::task::coop::unconstrained;
 
-use crate::reply::{Reply, Version};
+use crate::protocol::reply::{Reply, Version};
 
 /// What a running command keeps outside of its future: its copy of a key, its transaction, and the sidecar's call. The
 /// footprint benchmark `redis-pipelines` checks this estimate.

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use super::gate::Gate;
-use crate::spans::is_renewal;
+use crate::reports::spans::is_renewal;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_table::command::Transaction;
 use sidelock_table::durable::key_view::KeyView;

@@ -10,11 +10,11 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::watchers::Watchers;
-use crate::arguments::parse_float;
-use crate::caller::Caller;
+use crate::connections::caller::Caller;
 use crate::libraries::python_redis_lock::{SIGNAL, key_of_list};
 use crate::pipeline::turn::Turn;
-use crate::reply::Reply;
+use crate::protocol::arguments::parse_float;
+use crate::protocol::reply::Reply;
 use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
 
 /// Longer waits have no end. Timers overflow near the greatest duration.

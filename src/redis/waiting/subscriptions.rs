@@ -10,10 +10,10 @@ use tokio::sync::broadcast;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::watchers::Watchers;
-use crate::caller::Caller;
-use crate::executor::error_reply;
+use crate::connections::caller::Caller;
 use crate::libraries::{redisson, spring};
-use crate::reply::Reply;
+use crate::protocol::reply::Reply;
+use crate::transactions::executor::error_reply;
 use sidelock_config::limits::{REDIS_SUBSCRIPTIONS_MAX, REDIS_WATCHED_LOCKS_MAX};
 use sidelock_platform::memory_budget::Reservation;
 use sidelock_sidecar::service::Unavailable;

@@ -12,7 +12,7 @@ use crate::service::BreakAnswer;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::SessionId;
 use sidelock_table::reply::{BreakReply, RenewalReply};
-use sidelock_telemetry::traces::split_traceparent;
+use sidelock_telemetry::spans::traces::split_traceparent;
 use sidelock_wire::convert::fleet::FleetView;
 use sidelock_wire::convert::policy::{decode_policies, decode_slot_numbers};
 use sidelock_wire::convert::{self, ConvertError, NodeAnswer};

@@ -27,7 +27,7 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::FIRST_CLUSTER;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::reply::VoteReply;
-use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_wire::queries::{AnyQuery, Scope};
 
 /// How long a transaction waits for a slot that moves: longer than a slot stays closed by default, and shorter than the Redis

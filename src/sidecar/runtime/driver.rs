@@ -49,7 +49,7 @@ use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::id::{ClaimId, SessionKey};
-use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_tls::chain::Usage;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::credentials::Credentials;

@@ -15,11 +15,11 @@ use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::team::Team;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
-use sidelock_telemetry::long_waits::{self, LONG_WAIT};
+use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
+use sidelock_telemetry::metrics::wait_budgets::WaitBudgets;
 use sidelock_telemetry::names;
-use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
-use sidelock_telemetry::traces::{self, SpanHandle};
-use sidelock_telemetry::wait_budgets::WaitBudgets;
+use sidelock_telemetry::spans::long_waits::{self, LONG_WAIT};
+use sidelock_telemetry::spans::traces::{self, SpanHandle};
 use sidelock_wire::queries::NamePrefix;
 
 /// Metrics and what is needed to update them.

@@ -21,7 +21,7 @@ use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::reply::VoteReply;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::Consistency;
-use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery, Page};
 
 /// The locks and the mode of one cluster, or of all clusters that a sidecar uses.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use sidelock::platform::clock::{BootClock, Clock};
-use sidelock::redis::commands::{self, Place};
-use sidelock::redis::glob;
-use sidelock::redis::interpreter::{self, Budget};
-use sidelock::redis::keyspace::{Caller, Keyspace};
-use sidelock::redis::reply::Version;
-use sidelock::redis::request::RequestReader;
-use sidelock::redis::script_cache::Script;
+use sidelock::redis::commands::glob;
+use sidelock::redis::commands::key_commands::{self, Place};
+use sidelock::redis::keys::keyspace::{Caller, Keyspace};
+use sidelock::redis::lua::interpreter::{self, Budget};
+use sidelock::redis::lua::script_cache::Script;
+use sidelock::redis::protocol::reply::Version;
+use sidelock::redis::protocol::request::RequestReader;
 
 use crate::dice::Dice;
 use crate::fuzz;
@@ -126,14 +126,14 @@ fn commands_and_scripts_accept_any_arguments() {
             for _ in 0..dice.below(6) {
                 request.push(dice.text(&ARGUMENTS).into());
             }
-            let reply = match commands::find(&request, Place::Scripts) {
+            let reply = match key_commands::find(&request, Place::Scripts) {
                 _ if dice.once_in(2) => {
                     let keys = ["a", "redisson_lock_token:{a}", "lock:a"].map(Bytes::from);
                     let run =
                         interpreter::run(&mut keyspace, &call_all, &keys, &request, Budget::Small);
                     run.expect("the script is short")
                 }
-                Ok(command) => commands::run(&mut keyspace, command, &request),
+                Ok(command) => key_commands::run(&mut keyspace, command, &request),
 
                 Err(error) => error,
             };

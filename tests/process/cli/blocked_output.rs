@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use sidelock::telemetry::{output, panics};
+use sidelock::telemetry::logging::{output, panics};
 use sidelock_testkit::cluster::child::TimedPipe;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::test_cluster::TestCluster;

@@ -18,7 +18,7 @@ use sidelock_table::durable::pending_consent::PendingConsent;
 use sidelock_table::id::{ClaimId, LockName, Revision};
 use sidelock_table::reply::VoteReply;
 use sidelock_table::views::contention::ContentionTotals;
-use sidelock_telemetry::sidecar_metrics::SidecarMetrics;
+use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_wire::queries::locks::GetLock;
 use sidelock_wire::queries::{AnyOutput, AnyQuery};
 use tokio::sync::watch;

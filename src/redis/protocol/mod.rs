@@ -1,0 +1,5 @@
+//! The Redis protocol: requests, their arguments, and replies.
+
+pub(crate) mod arguments;
+pub mod reply;
+pub mod request;

@@ -12,6 +12,7 @@ pub mod limits;
 pub mod list;
 pub mod needed_options;
 pub mod prefix;
+pub mod releases;
 pub mod text_file;
 pub mod token_file;
 pub mod watched_file;

@@ -34,7 +34,8 @@ async def leaves_other_cancellations_alone() -> None:
         except (TimeoutError, LockLost):
             pass
         assert not asyncio.current_task().cancelling(), "a cancellation is left over"
-        async with AsyncClient().lock("losses/timeout"):
+        # After a loss, the timeout also cancels the release, which then goes on in the background.
+        async with AsyncClient().lock("losses/timeout", wait=5 if lost else 0):
             pass  # it was given back
 
 

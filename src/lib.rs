@@ -14,6 +14,7 @@ pub use sidelock_injector as injector;
 pub use sidelock_leader as leader;
 pub use sidelock_mutants as mutants;
 pub use sidelock_platform as platform;
+pub use sidelock_queries as queries;
 pub use sidelock_redis as redis;
 pub use sidelock_sidecar as sidecar;
 pub use sidelock_table as table;

@@ -14,6 +14,7 @@ use super::responses::mode::freshness_of;
 use super::spans::RequestTrace;
 use sidelock_http::locks::{BreakOutcome, LockBackend, LockFeeds, LockServer, ReadOutcome};
 use sidelock_http::server::ClientConnection;
+use sidelock_queries::{AnyOutput, AnyQuery};
 use sidelock_sidecar::service::{BreakAnswer, ClusterScope, ReadResult, Sidecar};
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
@@ -22,7 +23,6 @@ use sidelock_table::views::locks::Consistency;
 use sidelock_telemetry::logging::audit::{self, ActionResult, OperatorAction, PendingAction};
 use sidelock_views::freshness::{Freshness, UNKNOWN_AGE_MS};
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 #[derive(Clone)]
 struct SidecarBackend {

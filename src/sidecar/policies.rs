@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::service::{ClaimError, ClaimRequest, PolicyNote};
+use sidelock_queries::NamePrefix;
 use sidelock_table::apply::policy::longest_prefix;
 use sidelock_table::command::Policy;
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
-use sidelock_wire::queries::NamePrefix;
 
 /// `None` until a leader has sent them.
 #[derive(Debug, Default)]

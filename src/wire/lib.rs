@@ -3,7 +3,6 @@
 mod codec;
 pub mod convert;
 pub mod first_format;
-pub mod queries;
 pub mod query_class;
 
 use std::time::Duration;

@@ -4,25 +4,29 @@ use crate::import_graph::ImportGraph;
 use crate::{package_files, root, rust_files};
 
 /// The packages in `src/`, each with those that it may depend on, besides `table` and `mutants`. `core` and `sidecar` have
-/// only the messages in `wire` in common.
+/// only the messages in `wire` and the `queries` in common.
 const LAYERS: &[(&str, &str)] = &[
     (
         "api",
-        "config http platform sidecar telemetry ui views wire",
+        "config http platform queries sidecar telemetry ui views",
     ),
     ("config", ""),
     (
         "core",
-        "config http leader platform telemetry timers tls ui views wire",
+        "config http leader platform queries telemetry timers tls ui views wire",
     ),
     ("fleet", "views"),
-    ("http", "config platform tls views wire"),
+    ("http", "config platform queries tls views"),
     ("injector", "config http platform telemetry tls views"),
     ("leader", "config platform timers wire"),
     ("mutants", ""),
     ("platform", ""),
-    ("redis", "config platform sidecar telemetry views wire"),
-    ("sidecar", "config platform telemetry timers tls views wire"),
+    ("queries", "wire"),
+    ("redis", "config platform queries sidecar telemetry views"),
+    (
+        "sidecar",
+        "config platform queries telemetry timers tls views wire",
+    ),
     ("table", ""),
     ("telemetry", "config platform tls"),
     ("timers", "config platform"),

@@ -21,6 +21,7 @@ use sidelock_config::limits::SESSION_TTL_DEFAULT;
 use sidelock_http::event_stream::stream_response;
 use sidelock_http::request::query::lock_name;
 use sidelock_http::route::{ResponseFormat, Route};
+use sidelock_queries::locks::{GetLock, ListLocks};
 use sidelock_sidecar::service::{
     Binding, ClaimRequest, ClaimView, Consistency, OutageSwitch, ReleaseMode, Sidecar, SidecarMode,
     TraceContext, TypedRead, Unavailable,
@@ -29,7 +30,6 @@ use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::views::locks::PAGE_MAX;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::locks::{GetLock, ListLocks};
 
 /// The fixtures of 0.4.0 take this lock themselves.
 const TURN_LOCK: &str = "sidelock-test/turn";

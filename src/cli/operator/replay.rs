@@ -22,14 +22,14 @@ use crate::config::address::ListenAddress;
 use crate::core::backup::replay::{MoveError, Replay, Target};
 use crate::core::backup::replayed_table::ReplayedTable;
 use crate::core::replay_server;
+use crate::queries::Query;
+use crate::queries::explanation::ExplainLock;
 use crate::table::fleet::hash_slot::HashSlot;
 use crate::table::id::{LockName, Revision};
 use crate::table::views::locks::{HistoryQuery, HistoryView, ListQuery, PAGE_MAX};
 use crate::table::views::name_filter::NameFilter;
 use crate::views::explanation::LockExplanationBody;
 use crate::views::history::HistoryItemBody;
-use crate::wire::queries::Query;
-use crate::wire::queries::explanation::ExplainLock;
 
 /// Replay a backup: show its events, and the locks at any revision
 ///

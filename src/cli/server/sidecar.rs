@@ -25,10 +25,10 @@ use crate::config::prefix;
 use crate::config::token_file::TokenFile;
 use crate::platform::clock::BootClock;
 use crate::platform::{file_descriptors, host};
+use crate::queries::NamePrefix;
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
 use crate::tls::learned_authorities;
-use crate::wire::queries::NamePrefix;
 
 /// Run the sidecar that serves the API to local apps
 ///

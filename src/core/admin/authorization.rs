@@ -21,11 +21,11 @@ use sidelock_http::json_object::parse_document;
 use sidelock_http::request::body::{check_content_type, collect_body};
 use sidelock_http::server::{ClientConnection, check_admitted};
 use sidelock_telemetry::logging::audit::BodyExcerpt;
+use sidelock_queries::Access;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_ui as ui;
 use sidelock_views::backup::RESTORE_PATH;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::Access;
 
 /// Probes and scrapers need no certificate for these.
 pub(crate) const PUBLIC_PATHS: &[&str] = &["/livez", "/readyz", "/metrics"];

@@ -15,13 +15,13 @@ use crate::auth::access::Rights;
 use crate::raft::group::ReadError;
 use crate::reads::resolved_read::{ResolvedReadError, read_resolved};
 use sidelock_http::json::read_response;
+use sidelock_queries::{Access, AnyOutput, AnyQuery};
 use sidelock_table::Table;
 use sidelock_table::id::LockName;
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::fleet::directory::other_clusters;
 use sidelock_views::freshness::Freshness;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::{Access, AnyOutput, AnyQuery};
 
 /// The common prefix of all lock names.
 pub(super) const ALL_LOCKS: &str = "";

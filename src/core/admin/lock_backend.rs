@@ -15,14 +15,14 @@ use super::routing::placement::check_served;
 use crate::auth::rules::Right;
 use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
 use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_queries::locks::GetLock;
+use sidelock_queries::{Access, AnyOutput, AnyQuery, ListedQuery, Query, Scope};
 use sidelock_table::command::{BreakLock, Command, PolicySet};
 use sidelock_table::fleet::placement::FIRST_CLUSTER;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::reply::{BreakReply, Reply};
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::locks::GetLock;
-use sidelock_wire::queries::{Access, AnyOutput, AnyQuery, ListedQuery, Query, Scope};
 
 /// A wait returns at once if the node has too many watchers. The next one starts this long after it.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -9,11 +9,11 @@ use crate::auth::access::Rights;
 use crate::backup::replayed_table::ReplayedTable;
 use crate::reads::scanner::read_rest;
 use crate::reads::table_reader::{TableReader, copy_closures, copy_policies};
+use sidelock_queries::{AnyOutput, AnyQuery};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, PolicySet};
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// Every client of a replay may read all of it, so only a node needs the rights of the caller.
 pub(super) enum TableSource {

@@ -17,6 +17,7 @@ use sidelock_config::watched_file::WatchedFile;
 use sidelock_leader::requests::rights::ClaimRights;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::{BootClock, Clock, unix_nanos};
+use sidelock_queries::Access;
 use sidelock_table::id::LockName;
 use sidelock_table::id::SessionKey;
 use sidelock_table::views::name_filter::NameFilter;
@@ -25,7 +26,6 @@ use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::listener::ClientAuth;
 use sidelock_wire::SESSION_KEY_HEADER;
-use sidelock_wire::queries::Access;
 
 /// Without credentials, everybody may do everything; the node then listens only on its own machine.
 #[derive(Debug, Clone, Default)]

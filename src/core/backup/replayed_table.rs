@@ -7,6 +7,7 @@ use super::error::BackupError;
 use super::reader::BackupReader;
 use super::revision_times::RevisionTimes;
 use sidelock_platform::clock::unix_nanos;
+use sidelock_queries::QuerySource;
 use sidelock_table::Table;
 use sidelock_table::id::Revision;
 use sidelock_table::state::record_details::RecordTime;
@@ -14,7 +15,6 @@ use sidelock_table::views::contention::{ContentionTotals, ContentionView, TimeWi
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_views::freshness::Freshness;
-use sidelock_wire::queries::QuerySource;
 
 /// Begins with the table before the first entry of the log.
 pub struct ReplayedTable {

@@ -5,8 +5,8 @@ use super::resolved_read::{ResolvedReadError, read_resolved};
 use super::scanner::ScannerBusy;
 use super::table_reader::TableReader;
 use crate::auth::access::Rights;
+use sidelock_queries::{AnyOutput, AnyQuery, Scope, decode_query};
 use sidelock_table::views::locks::Consistency;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, Scope, decode_query};
 use sidelock_wire::v1;
 use sidelock_wire::v1::query_reply::Reply;
 

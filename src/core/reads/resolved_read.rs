@@ -11,12 +11,12 @@ use super::table_reader::TableReader;
 use crate::auth::access::Rights;
 use sidelock_leader::requests::delegations::UnresolvedDelegation;
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_queries::{AnyOutput, AnyQuery};
 use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::ClaimStage;
 use sidelock_table::version::Feature;
 use sidelock_table::views::locks::PAGE_MAX;
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// Bounds the work of one read. After the last round, a list may have a short page.
 const ROUNDS_MAX: usize = 4;

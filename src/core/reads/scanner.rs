@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
+use sidelock_queries::{AnyOutput, AnyQuery, QuerySource};
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, QuerySource};
 
 /// The table's mutex is not fair: without a pause, the next part would get it before the thread that applies.
 const PAUSE: Duration = Duration::from_millis(1);

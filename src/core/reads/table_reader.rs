@@ -17,6 +17,9 @@ use sidelock_leader::requests::wait::{Wait, WaitEnd, Watched};
 use sidelock_leader::table_times::TableTimes;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::{Instant, SharedClock, WallTime};
+use sidelock_queries::history::ListHistory;
+use sidelock_queries::locks::GetLock;
+use sidelock_queries::{AnyOutput, AnyQuery, Query, QuerySource};
 use sidelock_table::Table;
 use sidelock_table::claim::ClaimSummary;
 use sidelock_table::command::{Closure, PolicySet};
@@ -30,9 +33,6 @@ use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, His
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_telemetry::contention::ContentionTracker;
 use sidelock_views::freshness::UNKNOWN_AGE_MS;
-use sidelock_wire::queries::history::ListHistory;
-use sidelock_wire::queries::locks::GetLock;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, Query, QuerySource};
 use sidelock_wire::v1;
 
 /// How long a read waits for the sweep to reach its lock.

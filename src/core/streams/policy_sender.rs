@@ -4,10 +4,10 @@ use prost::Message;
 
 use crate::entries::fleet_map::KnownFleet;
 use crate::entries::policy_feed::{FeedCursor, PolicyFeed};
+use sidelock_queries::SHARED_PREFIXES_MAX;
 use sidelock_table::Table;
 use sidelock_table::id::LOCK_NAME_BYTES_MAX;
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::queries::SHARED_PREFIXES_MAX;
 use sidelock_wire::v1;
 
 #[derive(Debug, Default)]

@@ -15,9 +15,9 @@ use crate::json::{ACCEPTED, OK, json_response};
 use crate::request::body::read_body;
 use crate::request::query::{QueryParams, lock_name};
 use crate::route::{ResponseFormat, Route};
+use sidelock_queries::token::VerifyToken;
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::problem::Problem;
-use sidelock_wire::queries::token::VerifyToken;
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![

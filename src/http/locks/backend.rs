@@ -11,13 +11,13 @@ use axum::response::sse::Event;
 use futures::stream::{self, BoxStream, StreamExt};
 
 use super::lock_feeds::LockFeeds;
+use sidelock_queries::{AnyOutput, AnyQuery, ListedQuery};
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::freshness::Freshness;
 use sidelock_views::problem::Problem;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery};
 
 /// A result, and how current it is.
 pub type ReadOutcome<T> = Result<(T, Freshness), Problem>;

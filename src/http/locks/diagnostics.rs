@@ -15,6 +15,13 @@ use crate::json::read_response;
 use crate::request::query::{QueryParams, lock_name};
 use crate::route::{ResponseFormat, Route};
 use sidelock_config::limits;
+use sidelock_queries::contention::GetContention;
+use sidelock_queries::deadlocks::{ListDeadlockCycles, ListDeadlocks};
+use sidelock_queries::explanation::ExplainLock;
+use sidelock_queries::held_locks::ListHeldLocks;
+use sidelock_queries::lock_order::GetLockOrder;
+use sidelock_queries::sessions::ListSessions;
+use sidelock_queries::waits::GetWaits;
 use sidelock_table::id::LOCK_NAME_BYTES_MAX;
 use sidelock_table::views::contention::TimeWindow;
 use sidelock_table::views::held_locks::SortKey;
@@ -27,13 +34,6 @@ use sidelock_views::lock_order::LockOrderBody;
 use sidelock_views::problem::Problem;
 use sidelock_views::sessions::SessionList;
 use sidelock_views::waits::{DeadlockList, WaitGraphBody};
-use sidelock_wire::queries::contention::GetContention;
-use sidelock_wire::queries::deadlocks::{ListDeadlockCycles, ListDeadlocks};
-use sidelock_wire::queries::explanation::ExplainLock;
-use sidelock_wire::queries::held_locks::ListHeldLocks;
-use sidelock_wire::queries::lock_order::GetLockOrder;
-use sidelock_wire::queries::sessions::ListSessions;
-use sidelock_wire::queries::waits::GetWaits;
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![

@@ -16,11 +16,11 @@ use crate::request::query::{QueryParams, last_event_id, lock_name};
 use crate::route::{ResponseFormat, Route};
 use crate::server::ClientConnection;
 use sidelock_config::limits;
+use sidelock_queries::history::{GetHistory, ListHistory};
 use sidelock_table::id::Revision;
 use sidelock_table::views::locks::HistorySource;
 use sidelock_views::history::HistoryList;
 use sidelock_views::problem::Problem;
-use sidelock_wire::queries::history::{GetHistory, ListHistory};
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![

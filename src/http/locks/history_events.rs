@@ -11,10 +11,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::backend::{LockBackend, ReadOutcome};
 use crate::event_stream::{outage_event, stream_response};
+use sidelock_queries::history::ListHistory;
 use sidelock_table::views::locks::{Consistency, HistoryPage, HistoryQuery};
 use sidelock_views::history::history_event;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::history::ListHistory;
 
 /// How long one read waits for a record.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);

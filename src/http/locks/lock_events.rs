@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 use super::backend::LockBackend;
 use super::lock_feeds::{FeedItem, LockUpdate, Subscription};
 use crate::event_stream::{outage_event, stream_response};
+use sidelock_queries::locks::GetLock;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::locks::Consistency;
 use sidelock_views::problem::{Problem, ProblemCode};
-use sidelock_wire::queries::locks::GetLock;
 
 struct LockEvents {
     backend: Arc<dyn LockBackend>,

@@ -12,13 +12,13 @@ use tokio::time::sleep;
 
 use crate::event_stream::json_event;
 use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_queries::locks::GetLock;
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::id::{ClaimRef, LockName, Revision};
 use sidelock_table::views::locks::LockView;
 use sidelock_views::freshness::Freshness;
 use sidelock_views::locks::LockBody;
 use sidelock_views::problem::Problem;
-use sidelock_wire::queries::locks::GetLock;
 
 /// How long one read waits for a change.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);

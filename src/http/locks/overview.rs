@@ -3,18 +3,18 @@
 use serde_json::{Value, json};
 
 use sidelock_config::limits;
+use sidelock_queries::contention::GetContention;
+use sidelock_queries::deadlocks::ListDeadlockCycles;
+use sidelock_queries::lock_order::GetLockOrder;
+use sidelock_queries::sessions::ListSessions;
+use sidelock_queries::waits::GetWaits;
+use sidelock_queries::{AnyOutput, AnyQuery, ListedQuery};
 use sidelock_table::views::contention::TimeWindow;
 use sidelock_views::contention::{ContentionBody, ContentionScope};
 use sidelock_views::freshness::Freshness;
 use sidelock_views::lock_order::LockOrderBody;
 use sidelock_views::sessions::SessionList;
 use sidelock_views::waits::{DeadlockList, WaitGraphBody};
-use sidelock_wire::queries::contention::GetContention;
-use sidelock_wire::queries::deadlocks::ListDeadlockCycles;
-use sidelock_wire::queries::lock_order::GetLockOrder;
-use sidelock_wire::queries::sessions::ListSessions;
-use sidelock_wire::queries::waits::GetWaits;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery};
 
 pub struct Panel {
     /// The key of its JSON in the data of the page.

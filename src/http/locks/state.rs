@@ -16,10 +16,10 @@ use crate::request::query::{QueryParams, last_event_id, lock_name};
 use crate::route::{ResponseFormat, Route};
 use crate::server::ClientConnection;
 use sidelock_config::limits;
+use sidelock_queries::locks::{GetLock, ListLocks};
 use sidelock_table::id::Revision;
 use sidelock_views::locks::{LockBody, LockList};
 use sidelock_views::problem::Problem;
-use sidelock_wire::queries::locks::{GetLock, ListLocks};
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
     vec![

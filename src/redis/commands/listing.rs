@@ -12,11 +12,11 @@ use crate::recent::Recent;
 use crate::transactions::executor::error_reply;
 use sidelock_config::limits::{REDIS_CURSORS_MAX, REDIS_LISTED_KEYS_MAX, REDIS_PATTERN_BYTES_MAX};
 use sidelock_platform::memory_budget::{MemoryUse, Priority};
+use sidelock_queries::locks::ListLocks;
 use sidelock_sidecar::service::{
     Consistency, LockStateFilter, LockView, Page, Sidecar, TypedRead, Unavailable,
 };
 use sidelock_table::views::locks::PAGE_MAX;
-use sidelock_wire::queries::locks::ListLocks;
 
 /// Without `COUNT`. More than Redis's 10, because each page is a read of the cluster.
 const PAGE_DEFAULT: usize = 100;

@@ -13,10 +13,10 @@ use tokio::time::sleep;
 use crate::recent::Recent;
 use sidelock_config::limits::REDIS_WATCHED_LOCKS_MAX;
 use sidelock_platform::memory_budget::{BudgetFull, MemoryUse, Reservation};
+use sidelock_queries::locks::GetLock;
 use sidelock_sidecar::service::{Consistency, Sidecar, TraceContext, TypedRead};
 use sidelock_table::command::{Compare, Transaction};
 use sidelock_table::id::{LockName, Revision, SessionId};
-use sidelock_wire::queries::locks::GetLock;
 
 /// A free lock is reported again after this time: a message wakes one thread, which may have given up.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,11 +16,11 @@ use crate::service::{
     ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
 use sidelock_platform::clock::Instant;
+use sidelock_queries::NamePrefix;
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, Mode};
 use sidelock_table::command::{Acquire, RetainedClaim};
 use sidelock_table::duration::millis;
 use sidelock_table::id::{ClaimId, OwnerId, Seq, Token};
-use sidelock_wire::queries::NamePrefix;
 
 /// A stream that resumes can get this many past events of a claim. If it missed more, it reads the present state.
 pub const EVENTS_MAX: usize = 16;

@@ -12,12 +12,12 @@ use crate::service::{
     ClaimEventKind, ClaimRequest, ClaimState, LeaveNotice, QueueEntry, TraceContext,
 };
 use sidelock_platform::clock::Instant;
+use sidelock_queries::NamePrefix;
 use sidelock_table::GrantStage;
 use sidelock_table::claim::{EndCause, LockRequest};
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, OwnerId, Token};
-use sidelock_wire::queries::NamePrefix;
 
 impl Claims {
     /// A durable claim that has not ended, and its lease.

@@ -9,6 +9,7 @@ use super::frame::{
 };
 use super::pending_requests::RequestKind;
 use crate::service::BreakAnswer;
+use sidelock_queries::decode_output;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::SessionId;
 use sidelock_table::reply::{BreakReply, RenewalReply};
@@ -16,7 +17,6 @@ use sidelock_telemetry::spans::traces::split_traceparent;
 use sidelock_wire::convert::fleet::FleetView;
 use sidelock_wire::convert::policy::{decode_policies, decode_slot_numbers};
 use sidelock_wire::convert::{self, ConvertError, NodeAnswer};
-use sidelock_wire::queries::decode_output;
 use sidelock_wire::v1;
 use sidelock_wire::v1::query_reply::Reply;
 

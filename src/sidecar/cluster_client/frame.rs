@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::service::{BreakAnswer, Unavailable};
 use sidelock_platform::clock::Instant;
+use sidelock_queries::{AnyOutput, AnyQuery};
 use sidelock_table::command::{OpenSession, Operation, PolicySet, Renewal, SequencedOperation};
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
@@ -16,7 +17,6 @@ use sidelock_table::views::session_snapshot::SessionSnapshot;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::convert::fleet::FleetView;
 use sidelock_wire::convert::policy::PolicyChanges;
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
 use sidelock_wire::query_class::QueryClass;
 use sidelock_wire::v1::PolicySubscription;
 

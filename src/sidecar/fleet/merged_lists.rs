@@ -7,9 +7,9 @@ use crate::service::{
     ClaimView, ClusterMode, Consistency, ContentionView, ModeView, Page, ReadResult, StatusView,
     TimeWindow, Unavailable,
 };
+use sidelock_queries::Query;
+use sidelock_queries::contention::GetContention;
 use sidelock_table::views::locks::UNKNOWN_AGE_MS;
-use sidelock_wire::queries::Query;
-use sidelock_wire::queries::contention::GetContention;
 
 const HOME_IS_IN_USE: &str = "the first cluster is always in use";
 

@@ -20,6 +20,7 @@ use crate::service::{
 };
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_queries::{AnyQuery, Scope};
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::command::{PolicySet, Transaction};
 use sidelock_table::durable::pending_consent::PendingConsent;
@@ -28,7 +29,6 @@ use sidelock_table::fleet::placement::FIRST_CLUSTER;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::reply::VoteReply;
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
-use sidelock_wire::queries::{AnyQuery, Scope};
 
 /// How long a transaction waits for a slot that moves: longer than a slot stays closed by default, and shorter than the Redis
 /// port waits before it assumes an outage.

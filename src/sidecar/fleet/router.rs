@@ -21,11 +21,11 @@ use crate::service::{
     SidecarMode, TypedRead, Unavailable,
 };
 use sidelock_platform::clock::{Instant, SharedClock};
+use sidelock_queries::locks::GetLock;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_wire::convert::fleet::FleetView;
-use sidelock_wire::queries::locks::GetLock;
 
 /// How long to wait before a cluster is asked again about a lock that is between two clusters.
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(20);

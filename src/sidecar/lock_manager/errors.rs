@@ -7,11 +7,11 @@ use super::retry_estimator::RetryEstimator;
 use crate::cluster_client::frame::NodeRefusal;
 use crate::service::{ClaimError, Denial, LockContention, Unavailable};
 use crate::session::cluster_session::ClusterSession;
+use sidelock_queries::NamePrefix;
 use sidelock_table::claim::ClaimSummary;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::LockName;
 use sidelock_table::reply::Refusal;
-use sidelock_wire::queries::NamePrefix;
 
 /// The error if, for example, the node runs an earlier release.
 pub const NOT_UNDERSTOOD: Unavailable = Unavailable::UnusableReply {

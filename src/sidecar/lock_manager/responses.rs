@@ -9,9 +9,9 @@ use crate::ids::CallerId;
 use crate::service::{
     ClaimAnswer, ClaimError, ClaimEvent, ClaimView, ReadResult, ReleaseAnswer, Unavailable,
 };
+use sidelock_queries::AnyOutput;
 use sidelock_table::durable::key_view::KeysReply;
 use sidelock_table::id::Seq;
-use sidelock_wire::queries::AnyOutput;
 
 /// The result of a claim request.
 pub type ClaimResult = Result<ClaimAnswer, ClaimError>;

@@ -32,8 +32,8 @@ use crate::session::safe_deadline::ClockMargin;
 use crate::telemetry_event::{TelemetryEvent, TelemetryLog};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_queries::NamePrefix;
 use sidelock_table::id::ClaimId;
-use sidelock_wire::queries::NamePrefix;
 
 /// Timers that one call handles, so that many at once do not delay a request for long. The next call handles the rest.
 /// A claim that a request is about is checked first.

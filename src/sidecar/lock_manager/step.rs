@@ -21,9 +21,9 @@ use crate::session::operation_queue::OperationPurpose;
 use crate::telemetry_event::TelemetryLog;
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_queries::NamePrefix;
 use sidelock_table::command::Operation;
 use sidelock_table::id::Seq;
-use sidelock_wire::queries::NamePrefix;
 
 /// The parts of the lock manager while it handles one call of an app, one message of a node or one timer.
 ///

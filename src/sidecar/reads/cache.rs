@@ -7,11 +7,11 @@ use std::time::Duration;
 use crate::service::{Page, ReadResult};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
+use sidelock_queries::locks::{GetLock, ListLocks};
+use sidelock_queries::{AnyOutput, AnyQuery};
 use sidelock_table::claim::Mode;
 use sidelock_table::id::LockName;
 use sidelock_table::views::locks::{LockStateFilter, LockView};
-use sidelock_wire::queries::locks::{GetLock, ListLocks};
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
 
 /// The cache has at most this many locks, which need some 2 MB. The one that was read longest ago is removed first.
 pub const CACHED_LOCKS_MAX: usize = 4_096;

@@ -10,12 +10,12 @@ use crate::service::{HolderView, LockView, ReadResult, TokenStatus, WaiterView};
 use crate::session::cluster_session::ClusterSession;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
+use sidelock_queries::locks::GetLock;
+use sidelock_queries::token::VerifyToken;
+use sidelock_queries::{AnyOutput, AnyQuery, NamePrefix};
 use sidelock_table::claim::Mode;
 use sidelock_table::id::{ClaimRef, LockName, Revision, SessionId, Token};
 use sidelock_table::views::locks::{HOLDERS_SHOWN_MAX, QUEUE_SHOWN_MAX};
-use sidelock_wire::queries::locks::GetLock;
-use sidelock_wire::queries::token::VerifyToken;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, NamePrefix};
 
 /// Borrows what is needed to answer one read, and changes nothing.
 pub struct LocalReads<'a> {

@@ -10,7 +10,7 @@ use crate::cluster_client::pending_requests::{
 use crate::ids::{CallerId, StreamRef};
 use crate::service::{Consistency, ReadResult};
 use sidelock_platform::clock::Instant;
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
+use sidelock_queries::{AnyOutput, AnyQuery};
 
 /// With this many pending reads, further ones are refused as overload.
 pub const READS_MAX: usize = 10_000;
@@ -224,8 +224,8 @@ fn may_fall_back(read: &PendingRead) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sidelock_wire::queries::ListedQuery;
-    use sidelock_wire::queries::locks::ListLocks;
+    use sidelock_queries::ListedQuery;
+    use sidelock_queries::locks::ListLocks;
 
     #[test]
     fn reads_that_any_node_can_answer_go_to_one_nearby() {

@@ -47,6 +47,7 @@ use sidelock_config::limits::SESSION_TTL_DEFAULT;
 use sidelock_config::token_file::TokenFile;
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_queries::NamePrefix;
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::id::{ClaimId, SessionKey};
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
@@ -54,7 +55,6 @@ use sidelock_tls::chain::Usage;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::credentials::Credentials;
 use sidelock_wire::convert::fleet::FleetView;
-use sidelock_wire::queries::NamePrefix;
 use sidelock_wire::v1;
 
 /// The longest sleep of the timer task. Its timer does not count the time in which the machine was suspended.

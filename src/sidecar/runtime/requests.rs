@@ -21,6 +21,7 @@ use crate::service::{
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
 use sidelock_platform::memory_budget::MemoryUse;
+use sidelock_queries::AnyQuery;
 use sidelock_table::claim::{ClaimInfo, LockRequest, Mode};
 use sidelock_table::command::{ConsentVote, PolicySet, Transaction};
 use sidelock_table::durable::pending_consent::PendingConsent;
@@ -28,7 +29,6 @@ use sidelock_table::id::{ClaimId, LockName, OwnerId};
 use sidelock_table::reply::{DurableReply, VoteReply};
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_wire::convert::durable::DurableRequest;
-use sidelock_wire::queries::AnyQuery;
 
 /// How often an event stream looks whether the cluster is back.
 const EVENTS_RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -10,6 +10,7 @@ use crate::service::{QueueEntry, Sampling};
 use crate::telemetry_event::{EndedWait, TelemetryEvent, TracedHold};
 use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
 use sidelock_platform::clock::Instant;
+use sidelock_queries::NamePrefix;
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::team::Team;
@@ -20,7 +21,6 @@ use sidelock_telemetry::metrics::wait_budgets::WaitBudgets;
 use sidelock_telemetry::names;
 use sidelock_telemetry::spans::long_waits::{self, LONG_WAIT};
 use sidelock_telemetry::spans::traces::{self, SpanHandle};
-use sidelock_wire::queries::NamePrefix;
 
 /// Metrics and what is needed to update them.
 pub(crate) struct SidecarTelemetry {

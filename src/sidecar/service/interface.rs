@@ -12,6 +12,7 @@ use super::errors::{ClaimError, Unavailable};
 use super::read_result::ReadResult;
 use super::status::{DrainView, ModeStatus, ModeView, SidecarMode, StatusView};
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_queries::{AnyOutput, AnyQuery, ListedQuery, Page};
 use sidelock_table::claim::ClaimInfo;
 use sidelock_table::command::{PolicySet, Transaction};
 use sidelock_table::durable::key_view::KeysReply;
@@ -22,7 +23,6 @@ use sidelock_table::reply::VoteReply;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::Consistency;
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery, Page};
 
 /// The locks and the mode of one cluster, or of all clusters that a sidecar uses.
 #[async_trait]

@@ -25,8 +25,8 @@ pub use status::{
 
 pub use crate::claim_state::{ClaimReason, ClaimState};
 pub use crate::outage::{Outage, OutageKind};
+pub use sidelock_queries::Page;
 pub use sidelock_table::views::contention::{ContentionView, TimeWindow};
 pub use sidelock_table::views::locks::{
     Consistency, HolderView, LockStateFilter, LockView, TokenStatus, WaiterView,
 };
-pub use sidelock_wire::queries::Page;

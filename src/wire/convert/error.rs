@@ -33,13 +33,13 @@ pub enum FieldProblem {
 }
 
 /// The result of a conversion.
-pub(crate) type ConvertResult<T> = Result<T, ConvertError>;
+pub type ConvertResult<T> = Result<T, ConvertError>;
 
-pub(crate) fn invalid<T>(field: &'static str, problem: FieldProblem) -> ConvertResult<T> {
+pub fn invalid<T>(field: &'static str, problem: FieldProblem) -> ConvertResult<T> {
     Err(ConvertError { field, problem })
 }
 
-pub(crate) fn require<T>(field: &'static str, value: Option<T>) -> ConvertResult<T> {
+pub fn require<T>(field: &'static str, value: Option<T>) -> ConvertResult<T> {
     value.ok_or(ConvertError {
         field,
         problem: FieldProblem::Missing,
@@ -53,7 +53,7 @@ fn check_id<T>(field: &'static str, parsed: Result<T, IdError>) -> ConvertResult
     })
 }
 
-pub(crate) fn parse_lock_name(field: &'static str, text: &str) -> ConvertResult<LockName> {
+pub fn parse_lock_name(field: &'static str, text: &str) -> ConvertResult<LockName> {
     check_id(field, LockName::parse(text))
 }
 
@@ -83,7 +83,7 @@ pub(super) fn parse_session_id(field: &'static str, value: u64) -> ConvertResult
     Ok(SessionId(value))
 }
 
-pub(crate) fn parse_token(field: &'static str, value: u64) -> ConvertResult<Token> {
+pub fn parse_token(field: &'static str, value: u64) -> ConvertResult<Token> {
     Token::new(value).ok_or(ConvertError {
         field,
         problem: FieldProblem::Range,
@@ -105,7 +105,7 @@ pub(super) fn encode_tokens(tokens: &[Token]) -> Vec<u64> {
 }
 
 /// Converts each element, and stops at the first error.
-pub(crate) fn decode_all<A, B, C>(list: Vec<A>) -> ConvertResult<C>
+pub fn decode_all<A, B, C>(list: Vec<A>) -> ConvertResult<C>
 where
     B: TryFrom<A, Error = ConvertError>,
     C: FromIterator<B>,
@@ -114,7 +114,7 @@ where
 }
 
 /// Encodes each element.
-pub(crate) fn encode_all<'a, A, B>(list: &'a [A]) -> Vec<B>
+pub fn encode_all<'a, A, B>(list: &'a [A]) -> Vec<B>
 where
     B: From<&'a A>,
 {

@@ -13,7 +13,7 @@ mod delegation;
 mod diagnostics;
 pub mod disk;
 pub mod durable;
-pub(crate) mod error;
+pub mod error;
 mod event;
 mod field;
 pub mod fleet;

@@ -108,7 +108,7 @@ fn convert_all(frame: &v1::SidecarFrame) {
         .iter()
         .filter_map(|query| query.query.as_ref())
     {
-        drop(sidelock::wire::queries::decode_query(query.clone()));
+        drop(sidelock::queries::decode_query(query.clone()));
     }
 }
 

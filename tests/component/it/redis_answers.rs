@@ -1,9 +1,9 @@
 //! No answer to a Redis client claims more than is true, and no command does more than it says.
 
 use serde_json::{Value, json};
+use sidelock::queries::token::VerifyToken;
 use sidelock::sidecar::service::{Consistency, TypedRead};
 use sidelock::table::id::{LockName, Token};
-use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::wait::in_time;
 

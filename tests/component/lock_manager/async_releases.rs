@@ -1,12 +1,12 @@
 //! Releases that do not wait for the cluster, and the order of what follows them.
 
+use sidelock_queries::ListedQuery;
+use sidelock_queries::locks::GetLock;
 use sidelock_sidecar::cluster_client::frame::RenewalOutcome;
 use sidelock_sidecar::service::{ClaimRequest, Consistency, ReleaseAnswer};
 use sidelock_table::command::Operation;
 use sidelock_table::id::{LockName, RenewalNumber};
 use sidelock_table::reply::PreviousState;
-use sidelock_wire::queries::ListedQuery;
-use sidelock_wire::queries::locks::GetLock;
 
 use crate::test_bench::{Bench, id, ms, request};
 

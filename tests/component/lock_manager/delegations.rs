@@ -1,6 +1,9 @@
 //! Delegations: when a sidecar grants locks without the cluster, and when it must not.
 
 use prost::Message;
+use sidelock_queries::ListedQuery;
+use sidelock_queries::locks::GetLock;
+use sidelock_queries::token::VerifyToken;
 use sidelock_sidecar::cluster_client::codec;
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion, LockManagerConfig};
 use sidelock_sidecar::service::{
@@ -12,9 +15,6 @@ use sidelock_table::command::Operation;
 use sidelock_table::id::{ClaimRef, LockName, OwnerId, Revision, Seq, SessionId, TokenBlock};
 use sidelock_table::reply::{DelegationGrant, Grant, OperationReply, PreviousState};
 use sidelock_wire::FRAME_BYTES_MAX;
-use sidelock_wire::queries::ListedQuery;
-use sidelock_wire::queries::locks::GetLock;
-use sidelock_wire::queries::token::VerifyToken;
 
 use crate::test_bench::{
     Bench, NO_QUORUM_AFTER, SESSION_SAFE, claim_ref, config, id, request, token, waiting,

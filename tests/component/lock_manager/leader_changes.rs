@@ -1,13 +1,13 @@
 //! Another node leads, while the stream to the old leader stays open and silent.
 
+use sidelock_queries::ListedQuery;
+use sidelock_queries::locks::GetLock;
 use sidelock_sidecar::cluster_client::frame::{CallRequest, IncomingFrame, LeaderStatus, Slowness};
 use sidelock_sidecar::ids::StreamRef;
 use sidelock_sidecar::service::{Consistency, SidecarMode};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
-use sidelock_wire::queries::ListedQuery;
-use sidelock_wire::queries::locks::GetLock;
 
 use crate::durable::{respond, sent};
 use crate::durable_waiters::enqueue;

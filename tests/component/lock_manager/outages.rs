@@ -1,5 +1,8 @@
 //! The modes of a sidecar: which requests it serves without a quorum.
 
+use sidelock_queries::locks::GetLock;
+use sidelock_queries::token::VerifyToken;
+use sidelock_queries::{AnyOutput, AnyQuery, ListedQuery};
 use sidelock_sidecar::cluster_client::frame::{
     IncomingFrame, LeaderStatus, NodeRefusal, QueryResponse, Slowness,
 };
@@ -10,9 +13,6 @@ use sidelock_sidecar::service::{
 };
 use sidelock_table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock_table::id::{ClaimRef, LockName, Revision, Seq, SessionId, Token};
-use sidelock_wire::queries::locks::GetLock;
-use sidelock_wire::queries::token::VerifyToken;
-use sidelock_wire::queries::{AnyOutput, AnyQuery, ListedQuery};
 
 use crate::test_bench::{Bench, NO_QUORUM_AFTER, id, ms, request, waiting};
 
@@ -397,7 +397,7 @@ fn a_prefix_is_added_to_names_and_removed_from_responses() {
             reserve: ms(100),
         },
         no_quorum_after: ms(NO_QUORUM_AFTER),
-        name_prefix: sidelock_wire::queries::NamePrefix::new("team/"),
+        name_prefix: sidelock_queries::NamePrefix::new("team/"),
         delegations_enabled: false,
         persist_claims: false,
         rng_seed: [1; 32],

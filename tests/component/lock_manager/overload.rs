@@ -1,13 +1,13 @@
 //! An app floods the sidecar while another one holds durable claims and Redis keys.
 
+use sidelock_queries::ListedQuery;
+use sidelock_queries::locks::GetLock;
 use sidelock_sidecar::cluster_client::codec::encode;
 use sidelock_sidecar::lock_manager::responses::{CallerResponse, Completion};
 use sidelock_sidecar::reads::pending::READS_MAX;
 use sidelock_sidecar::service::{ClaimError, ClaimRequest, Consistency, TraceContext, Unavailable};
 use sidelock_table::command::{Change, Compare, Transaction};
 use sidelock_table::id::{LockName, Revision, SessionId};
-use sidelock_wire::queries::ListedQuery;
-use sidelock_wire::queries::locks::GetLock;
 use sidelock_wire::query_class::QueryClass;
 
 use crate::test_bench::{Bench, id, ms, request};

@@ -1,16 +1,16 @@
 //! Queries as types: their messages, prefixes and merged pages, and how they share a stream with calls.
 
+use sidelock_queries::contention::GetContention;
+use sidelock_queries::history::{GetHistory, ListHistory};
+use sidelock_queries::locks::{GetLock, ListLocks};
+use sidelock_queries::token::VerifyToken;
+use sidelock_queries::{ListedQuery, NamePrefix, Page, Query, decode_query};
 use sidelock_sidecar::cluster_client::codec::{decode, encode};
 use sidelock_sidecar::cluster_client::frame::CallRequest;
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{Consistency, LockStateFilter, TimeWindow, Unavailable};
 use sidelock_table::id::{LockName, Revision, Token};
 use sidelock_table::views::locks::{HistoryQuery, HistorySource};
-use sidelock_wire::queries::contention::GetContention;
-use sidelock_wire::queries::history::{GetHistory, ListHistory};
-use sidelock_wire::queries::locks::{GetLock, ListLocks};
-use sidelock_wire::queries::token::VerifyToken;
-use sidelock_wire::queries::{ListedQuery, NamePrefix, Page, Query, decode_query};
 use sidelock_wire::v1;
 
 use crate::test_bench::{Bench, ms};

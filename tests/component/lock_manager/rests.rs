@@ -1,10 +1,10 @@
 //! A session without claims rests (rule L10 of `docs/internals/protocol.md`).
 
+use sidelock_queries::ListedQuery;
+use sidelock_queries::sessions::ListSessions;
 use sidelock_sidecar::cluster_client::frame::RenewalOutcome;
 use sidelock_sidecar::service::{ClaimAnswer, Consistency, SidecarMode};
 use sidelock_table::command::Renewal;
-use sidelock_wire::queries::ListedQuery;
-use sidelock_wire::queries::sessions::ListSessions;
 
 use crate::test_bench::{Bench, RENEW_EVERY, SESSION_TTL, ms, queueing, request};
 

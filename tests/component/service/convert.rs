@@ -6,6 +6,12 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use prost::Message;
+use sidelock::queries::deadlocks::ListDeadlocks;
+use sidelock::queries::explanation::ExplainLock;
+use sidelock::queries::lock_order::GetLockOrder;
+use sidelock::queries::sessions::ListSessions;
+use sidelock::queries::waits::GetWaits;
+use sidelock::queries::{AnyOutput, AnyQuery, ListedQuery, decode_output, decode_query};
 use sidelock::table::id::*;
 use sidelock::table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock::table::state::lock_table::{HistoryEvent, HistoryRecord};
@@ -18,12 +24,6 @@ use sidelock::table::views::locks::{HistoryView, HolderView, LockView, WaiterVie
 use sidelock::table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
 use sidelock::table::{claim::*, command::*, effect::*, reply::*};
 use sidelock::wire::convert::{self, ConvertError, FieldProblem, NodeAnswer};
-use sidelock::wire::queries::deadlocks::ListDeadlocks;
-use sidelock::wire::queries::explanation::ExplainLock;
-use sidelock::wire::queries::lock_order::GetLockOrder;
-use sidelock::wire::queries::sessions::ListSessions;
-use sidelock::wire::queries::waits::GetWaits;
-use sidelock::wire::queries::{AnyOutput, AnyQuery, ListedQuery, decode_output, decode_query};
 use sidelock::wire::v1;
 
 /// Encodes a message to bytes and decodes it again.

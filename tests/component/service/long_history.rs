@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use sidelock::queries::explanation::ExplainLock;
+use sidelock::queries::history::GetHistory;
+use sidelock::queries::{Query, QuerySource};
 use sidelock::table::Table;
 use sidelock::table::claim::Mode;
 use sidelock::table::command::Command;
@@ -11,9 +14,6 @@ use sidelock::table::views::locks::{
     HistoryPage, HistoryQuery, HistorySource, HistoryView, SCAN_MAX,
 };
 use sidelock::table::views::name_filter::NameFilter;
-use sidelock::wire::queries::explanation::ExplainLock;
-use sidelock::wire::queries::history::GetHistory;
-use sidelock::wire::queries::{Query, QuerySource};
 use sidelock_testkit::table::large_table::{LargeTable, locks, waits};
 
 struct Untimed(Table);

@@ -8,6 +8,8 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sidelock::queries::history::ListHistory;
+use sidelock::queries::locks::GetLock;
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, ClusterScope, Consistency,
@@ -15,8 +17,6 @@ use sidelock::sidecar::service::{
 };
 use sidelock::table::command::{Compare, Transaction};
 use sidelock::table::id::{Revision, SessionId};
-use sidelock::wire::queries::history::ListHistory;
-use sidelock::wire::queries::locks::GetLock;
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::claims::{exclusive, id, name, waiting};
 use sidelock_testkit::cluster::test_cluster::{TestCluster, clock};

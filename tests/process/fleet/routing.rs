@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sidelock::queries::history::ListHistory;
+use sidelock::queries::locks::{GetLock, ListLocks};
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::runtime::driver::Driver;
 use sidelock::sidecar::service::{
@@ -13,8 +15,6 @@ use sidelock::sidecar::service::{
 use sidelock::table::fleet::hash_slot::HashSlot;
 use sidelock::table::fleet::last_values::SLOT_VALUES_MAX;
 use sidelock::table::id::ClaimId;
-use sidelock::wire::queries::history::ListHistory;
-use sidelock::wire::queries::locks::{GetLock, ListLocks};
 use sidelock_testkit::cluster::claims::{claim_granted, exclusive, id, name, until};
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::ports::free_port;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sidelock::queries::history::GetHistory;
+use sidelock::queries::locks::{GetLock, ListLocks};
+use sidelock::queries::token::VerifyToken;
 use sidelock::sidecar::service::{
     BreakAnswer, ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimState, ClusterScope,
     Consistency, ReleaseAnswer, ReleaseMode, Sidecar, SidecarMode, TypedRead,
 };
-use sidelock::wire::queries::history::GetHistory;
-use sidelock::wire::queries::locks::{GetLock, ListLocks};
-use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::claims::{
     claim, claim_granted, exclusive, id, name, until, until_waiters, waiting,
 };

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sidelock::queries::locks::{GetLock, ListLocks};
+use sidelock::queries::token::VerifyToken;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimReason, ClaimRequest, ClaimState, ClusterScope,
     Consistency, Outage, ReleaseAnswer, ReleaseMode, Sidecar, SidecarMode, TypedRead, Unavailable,
 };
-use sidelock::wire::queries::locks::{GetLock, ListLocks};
-use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::claims::{
     claim, claim_granted, exclusive, id, name, until, until_waiters, waiting,
 };

@@ -1,10 +1,10 @@
 //! A node that replies to another query than the sidecar has sent.
 
 use futures::stream::{self, BoxStream, StreamExt};
+use sidelock::queries::locks::GetLock;
 use sidelock::sidecar::runtime::driver::{Config, Driver};
 use sidelock::sidecar::service::{Consistency, TypedRead, Unavailable};
 use sidelock::table::id::LockName;
-use sidelock::wire::queries::locks::GetLock;
 use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_server::{Cluster, ClusterServer};
 use sidelock::wire::v1::query_reply::Reply;

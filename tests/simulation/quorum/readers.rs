@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rand::Rng;
+use sidelock::queries::AnyOutput;
+use sidelock::queries::locks::GetLock;
+use sidelock::queries::token::VerifyToken;
 use sidelock::table::claim::Mode;
 use sidelock::table::id::{LockName, Token};
-use sidelock::wire::queries::AnyOutput;
-use sidelock::wire::queries::locks::GetLock;
-use sidelock::wire::queries::token::VerifyToken;
 
 use crate::apps::Interest;
 use crate::node::lock;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use sidelock::config::watched_file::WatchedFile;
 use sidelock::core::auth::access::AccessControl;
 use sidelock::core::auth::rules::AccessRules;
+use sidelock::queries::NamePrefix;
 use sidelock::sidecar::lock_manager::state::LockManager;
 use sidelock::table::version::Feature;
-use sidelock::wire::queries::NamePrefix;
 
 use crate::world::{PODS, World};
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sidelock_queries::locks::GetLock;
 use sidelock_sidecar::fleet::router::FleetSidecar;
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimEventKind, ClaimRequest, ClaimView, Sidecar, TraceContext,
@@ -9,7 +10,6 @@ use sidelock_sidecar::service::{
 };
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName};
-use sidelock_wire::queries::locks::GetLock;
 
 use super::wait::{in_call_time, in_time};
 

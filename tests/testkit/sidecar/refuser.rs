@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_queries::locks::GetLock;
+use sidelock_queries::{AnyOutput, AnyQuery};
 use sidelock_sidecar::service::{
     Binding, BreakAnswer, ClaimAnswer, ClaimError, ClaimEvent, ClaimRequest, ClaimView,
     ClusterScope, Consistency, ContentionView, DrainView, LockView, ModeStatus, ModeView, Outage,
@@ -19,8 +21,6 @@ use sidelock_table::id::{ClaimId, LockName, Revision};
 use sidelock_table::reply::VoteReply;
 use sidelock_table::views::contention::ContentionTotals;
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
-use sidelock_wire::queries::locks::GetLock;
-use sidelock_wire::queries::{AnyOutput, AnyQuery};
 use tokio::sync::watch;
 
 #[derive(Default)]

@@ -7,7 +7,7 @@ use crate::lock_manager::step::Step;
 use crate::reads::local_reads::LocalReads;
 use crate::reads::pending::{PendingRead, READS_MAX};
 use crate::service::{Consistency, ReadResult};
-use sidelock_wire::queries::{Access, AnyOutput, AnyQuery};
+use sidelock_queries::{Access, AnyOutput, AnyQuery};
 use sidelock_wire::query_class::QueryClass;
 
 impl Step<'_> {

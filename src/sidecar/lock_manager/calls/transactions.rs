@@ -11,6 +11,7 @@ use crate::ids::{CallerId, ClaimKey};
 use crate::lock_manager::responses::KeysResult;
 use crate::lock_manager::step::Step;
 use crate::service::{ClaimError, ClaimRequest, TraceContext};
+use sidelock_queries::NamePrefix;
 use sidelock_table::claim::{ClaimInfo, EndCause, LockRequest, Mode};
 use sidelock_table::command::{Change, Take, Transaction};
 use sidelock_table::durable::key_view::{KeyHolder, KeyView, KeysReply};
@@ -18,7 +19,6 @@ use sidelock_table::durable::shown_id::shown_id;
 use sidelock_table::id::{ClaimId, LockName, OwnerId, Revision};
 use sidelock_table::reply::DurableReply;
 use sidelock_wire::convert::durable::DurableRequest;
-use sidelock_wire::queries::NamePrefix;
 
 /// About what the claim of a key takes of the memory budget. It has no value and no metadata.
 const KEY_CLAIM_BYTES: usize = 2_560;

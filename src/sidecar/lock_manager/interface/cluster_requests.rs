@@ -6,8 +6,8 @@ use crate::lock_manager::responses::{CallAnswer, Completion, KeysResult, ReadAns
 use crate::lock_manager::state::LockManager;
 use crate::service::{Consistency, TraceContext};
 use sidelock_platform::clock::Instant;
+use sidelock_queries::AnyQuery;
 use sidelock_table::command::Transaction;
-use sidelock_wire::queries::AnyQuery;
 
 impl LockManager {
     /// Answers a query, or sends it with the next frame to a node that can. Names have the sidecar's prefix.

@@ -12,11 +12,11 @@ use crate::recovery::record::LatestTokens;
 use crate::service::{ClaimError, ClaimRequest, LockContention};
 use crate::session::operation_queue::{OperationPurpose, RequestTarget, TracedOperation};
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_queries::NamePrefix;
 use sidelock_table::claim::Mode;
 use sidelock_table::command::{DelegationReturn, Operation};
 use sidelock_table::duration::millis;
 use sidelock_table::id::{Seq, Token};
-use sidelock_wire::queries::NamePrefix;
 
 impl Step<'_> {
     /// The end of each step calls this until no action is left.

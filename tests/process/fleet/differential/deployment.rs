@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use sidelock::queries::history::GetHistory;
+use sidelock::queries::locks::ListLocks;
+use sidelock::queries::token::VerifyToken;
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, ClusterScope, Consistency,
     ReleaseMode, Sidecar, TraceContext, TypedRead,
 };
 use sidelock::table::id::{ClaimId, LockName, OwnerId};
-use sidelock::wire::queries::history::GetHistory;
-use sidelock::wire::queries::locks::ListLocks;
-use sidelock::wire::queries::token::VerifyToken;
 use sidelock_testkit::cluster::claims::{exclusive, id};
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::test_cluster::TestCluster;

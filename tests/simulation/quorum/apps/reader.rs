@@ -4,16 +4,16 @@ use std::task::Poll;
 
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
+use sidelock::queries::held_locks::ListHeldLocks;
+use sidelock::queries::locks::{GetLock, ListLocks};
+use sidelock::queries::token::VerifyToken;
+use sidelock::queries::waits::GetWaits;
+use sidelock::queries::{AnyQuery, ListedQuery};
 use sidelock::sidecar::lock_manager::state::CallerResponse;
 use sidelock::sidecar::service::Consistency;
 use sidelock::table::id::LockName;
 use sidelock::table::views::held_locks::SortKey;
 use sidelock::table::views::locks::LockStateFilter;
-use sidelock::wire::queries::held_locks::ListHeldLocks;
-use sidelock::wire::queries::locks::{GetLock, ListLocks};
-use sidelock::wire::queries::token::VerifyToken;
-use sidelock::wire::queries::waits::GetWaits;
-use sidelock::wire::queries::{AnyQuery, ListedQuery};
 
 use super::call::Call;
 use super::context::{App, Context, Interest};

@@ -4,6 +4,11 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use sidelock::queries::held_locks::ListHeldLocks;
+use sidelock::queries::locks::{GetLock, ListLocks};
+use sidelock::queries::token::VerifyToken;
+use sidelock::queries::waits::GetWaits;
+use sidelock::queries::{AnyOutput, AnyQuery};
 use sidelock::sidecar::service::Page;
 use sidelock::table::claim::Mode;
 use sidelock::table::durable::key_view::KeyView;
@@ -11,11 +16,6 @@ use sidelock::table::id::{LockName, Token};
 use sidelock::table::views::diagnostics::WaitGraphView;
 use sidelock::table::views::held_locks::HeldLocksView;
 use sidelock::table::views::locks::{LockStateFilter, LockView, TokenStatus};
-use sidelock::wire::queries::held_locks::ListHeldLocks;
-use sidelock::wire::queries::locks::{GetLock, ListLocks};
-use sidelock::wire::queries::token::VerifyToken;
-use sidelock::wire::queries::waits::GetWaits;
-use sidelock::wire::queries::{AnyOutput, AnyQuery};
 
 use crate::model::{ClaimNumber, Model, ModelClaim};
 use crate::world::STEP_US;

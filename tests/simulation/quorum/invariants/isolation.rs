@@ -1,10 +1,10 @@
 //! What a team sees does not depend on the other team. No response shows a foreign claim or lock, and no request fails because
 //! of one, except on shared locks. If one team changes the claim of another, the other invariants find that.
 
+use sidelock::queries::NamePrefix;
 use sidelock::sidecar::service::{ClaimError, ClaimRequest, ClaimView, Unavailable};
 use sidelock::table::claim::ClaimSummary;
 use sidelock::table::version::Feature;
-use sidelock::wire::queries::NamePrefix;
 
 use super::answers::Answer;
 use crate::model::{ClaimNumber, Model};

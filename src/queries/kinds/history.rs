@@ -4,12 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::name_prefix::{NamePrefix, SHARED_PREFIXES_MAX};
-use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
-use crate::convert::error::{
-    ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
-};
-use crate::{truncate_to_bytes, v1};
+use crate::name_prefix::{NamePrefix, SHARED_PREFIXES_MAX};
+use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
 use sidelock_table::duration::{millis, millis_u32};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::HistoryEvent;
@@ -17,6 +13,10 @@ use sidelock_table::views::locks::{
     Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, ListQuery, PAGE_MAX,
 };
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::{
+    ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
+};
+use sidelock_wire::{truncate_to_bytes, v1};
 
 /// A page of a lock's history, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]

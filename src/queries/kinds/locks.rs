@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use super::name_prefix::NamePrefix;
-use super::page::Page;
-use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
-use crate::convert::error::{ConvertResult, FieldProblem, decode_all, invalid, parse_lock_name};
-use crate::{truncate_to_bytes, v1};
+use crate::name_prefix::NamePrefix;
+use crate::page::Page;
+use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::locks::{ListQuery, LockStateFilter, LockView, PAGE_MAX};
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::{
+    ConvertResult, FieldProblem, decode_all, invalid, parse_lock_name,
+};
+use sidelock_wire::{truncate_to_bytes, v1};
 
 /// Reads a lock. With `after`, waits up to `wait` for a greater revision.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -67,7 +67,7 @@ impl NamePrefix {
     }
 
     /// What the cluster has before the names that start with an app's text.
-    pub(super) fn before(&self, text: &str) -> &str {
+    pub(crate) fn before(&self, text: &str) -> &str {
         match self.shared.iter().any(|it| text.starts_with(it)) {
             true => "",
             false => &self.own,
@@ -75,7 +75,7 @@ impl NamePrefix {
     }
 
     /// The shared prefixes that an app's shorter prefix selects.
-    pub(super) fn shared_under(&self, text: &str) -> Vec<String> {
+    pub(crate) fn shared_under(&self, text: &str) -> Vec<String> {
         let shared = self.shared.iter();
         let longer = shared.filter(|it| it.len() > text.len() && it.starts_with(text));
         longer.cloned().collect()
@@ -130,7 +130,7 @@ impl NamePrefix {
         cycle
     }
 
-    pub(super) fn strip_edges(&self, edges: &mut [WaitEdge]) {
+    pub(crate) fn strip_edges(&self, edges: &mut [WaitEdge]) {
         for edge in edges {
             edge.lock = self.strip(&edge.lock);
         }

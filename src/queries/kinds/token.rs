@@ -1,12 +1,12 @@
 //! Whether a fencing token is current.
 
-use super::name_prefix::NamePrefix;
-use super::query::{Access, Query, QuerySource, Scope};
-use crate::convert::error::{ConvertResult, parse_lock_name, parse_token};
-use crate::v1;
+use crate::name_prefix::NamePrefix;
+use crate::query::{Access, Query, QuerySource, Scope};
 use sidelock_table::id::{LockName, Token};
 use sidelock_table::views::locks::{Consistency, TokenStatus};
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::{ConvertResult, parse_lock_name, parse_token};
+use sidelock_wire::v1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifyToken {

@@ -6,12 +6,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::name_prefix::NamePrefix;
-use super::query::{Access, Query, QuerySource, Scope};
-use crate::v1;
+use crate::name_prefix::NamePrefix;
+use crate::query::{Access, Query, QuerySource, Scope};
 use sidelock_table::id::LockName;
 use sidelock_table::views::locks::Consistency;
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::v1;
 
 const OWN_OUTPUT: &str = "the query has made or accepted this output";
 
@@ -26,12 +26,12 @@ pub trait ListedQuery: Query {
 pub struct AnyQuery(Arc<dyn ErasedQuery>);
 
 impl AnyQuery {
-    pub(super) fn new(query: impl ListedQuery) -> Self {
+    pub(crate) fn new(query: impl ListedQuery) -> Self {
         Self::under(query, NamePrefix::default())
     }
 
     /// A query of a sidecar with this name prefix. Its output shows only the locks that the sidecar's apps can use.
-    pub(super) fn under(query: impl ListedQuery, name_prefix: NamePrefix) -> Self {
+    pub(crate) fn under(query: impl ListedQuery, name_prefix: NamePrefix) -> Self {
         Self(Arc::new(Erased { query, name_prefix }))
     }
 
@@ -268,12 +268,12 @@ macro_rules! list_queries {
         plain { $($plain:ty: $request:ident => $reply:ident,)* }
         diagnostic { $($diagnostic:ty: $field:ident,)* }
     ) => {
-        use $crate::convert::ConvertError;
-        use $crate::convert::error::require;
-        use $crate::v1::diagnostic_query::Query as DiagnosticField;
-        use $crate::v1::diagnostic_result::View as ViewField;
-        use $crate::v1::query::Query as RequestField;
-        use $crate::v1::query_reply::Reply as ReplyField;
+        use sidelock_wire::convert::ConvertError;
+        use sidelock_wire::convert::error::require;
+        use sidelock_wire::v1::diagnostic_query::Query as DiagnosticField;
+        use sidelock_wire::v1::diagnostic_result::View as ViewField;
+        use sidelock_wire::v1::query::Query as RequestField;
+        use sidelock_wire::v1::query_reply::Reply as ReplyField;
 
         $(impl ListedQuery for $plain {
             fn erase(self) -> AnyQuery {
@@ -295,7 +295,7 @@ macro_rules! list_queries {
             }
 
             fn request_field(request: Self::Request, name_prefix: &NamePrefix) -> RequestField {
-                RequestField::Diagnostic($crate::v1::DiagnosticQuery {
+                RequestField::Diagnostic(sidelock_wire::v1::DiagnosticQuery {
                     query: Some(DiagnosticField::$field(request)),
                     name_prefix: name_prefix.own().to_string(),
                     shared_prefixes: name_prefix.shared().to_vec(),
@@ -304,7 +304,7 @@ macro_rules! list_queries {
 
             fn reply_field(reply: Self::Reply) -> ReplyField {
                 let view = Some(ViewField::$field(reply));
-                ReplyField::Diagnostic($crate::v1::DiagnosticResult { view })
+                ReplyField::Diagnostic(sidelock_wire::v1::DiagnosticResult { view })
             }
         })*
 
@@ -342,4 +342,4 @@ macro_rules! list_queries {
     };
 }
 
-pub(super) use list_queries;
+pub(crate) use list_queries;

@@ -1,14 +1,14 @@
 //! The locks that are held now, searched and sorted at the node.
 
-use super::name_prefix::NamePrefix;
-use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
-use crate::convert::error::{ConvertResult, decode_all, encode_all, require};
-use crate::convert::micros;
-use crate::{convert_struct, truncate_to_bytes, v1};
+use crate::name_prefix::NamePrefix;
+use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use sidelock_table::id::LockName;
 use sidelock_table::views::held_locks::{HeldLock, HeldLocksView, PART_LOCKS_MAX, SortKey};
 use sidelock_table::views::locks::PAGE_MAX;
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::{ConvertResult, decode_all, encode_all, require};
+use sidelock_wire::convert::micros;
+use sidelock_wire::{convert_struct, truncate_to_bytes, v1};
 
 /// How many locks a scan reads in all. It must end before a sidecar gives up on the node.
 const SCAN_LOCKS_MAX: usize = 250_000;

@@ -2,12 +2,12 @@
 
 use std::cmp::Reverse;
 
-use super::name_prefix::NamePrefix;
-use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
-use crate::convert::error::{ConvertResult, require};
-use crate::{truncate_to_bytes, v1};
+use crate::name_prefix::NamePrefix;
+use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use sidelock_table::views::contention::{ContendedLock, ContentionView, TimeWindow};
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::{ConvertResult, require};
+use sidelock_wire::{truncate_to_bytes, v1};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetContention {

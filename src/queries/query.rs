@@ -3,9 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use super::name_prefix::NamePrefix;
-use crate::ITEM_BYTES_MAX;
-use crate::convert::ConvertError;
+use crate::name_prefix::NamePrefix;
 use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
@@ -13,9 +11,11 @@ use sidelock_table::views::locks::{
     Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, PAGE_MAX,
 };
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::ITEM_BYTES_MAX;
+use sidelock_wire::convert::ConvertError;
 
 /// Bytes of a list in a reply, unless its first item alone is larger.
-pub(super) const LIST_BYTES_MAX: usize = ITEM_BYTES_MAX / 2;
+pub(crate) const LIST_BYTES_MAX: usize = ITEM_BYTES_MAX / 2;
 
 /// A read of the lock table. The methods are in the order of its path from a sidecar to a node and back. The defaults fit a
 /// query about all locks that does not wait.
@@ -170,7 +170,7 @@ pub trait QuerySource {
 }
 
 impl dyn QuerySource + '_ {
-    pub(super) fn read<R>(&self, read: impl Fn(&Table) -> R) -> R {
+    pub(crate) fn read<R>(&self, read: impl Fn(&Table) -> R) -> R {
         let mut result = None;
         self.with_table(&mut |table| result = Some(read(table)));
         result.expect("a source passes its table")

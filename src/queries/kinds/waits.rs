@@ -1,12 +1,12 @@
 //! The wait-for graph.
 
-use super::name_prefix::NamePrefix;
-use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
-use crate::convert::error::ConvertResult;
-use crate::{truncate_to_bytes, v1};
+use crate::name_prefix::NamePrefix;
+use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use sidelock_table::id::LockName;
 use sidelock_table::views::diagnostics::WaitGraphView;
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::ConvertResult;
+use sidelock_wire::{truncate_to_bytes, v1};
 
 /// By default, the graph lacks the claims that wait for a delegated lock within its sidecar.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

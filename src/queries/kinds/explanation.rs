@@ -1,13 +1,13 @@
 //! Why a lock is in its present state.
 
 use super::history::{redact_records, strip_records};
-use super::name_prefix::NamePrefix;
-use super::query::{LIST_BYTES_MAX, Query, QuerySource, Scope};
-use crate::convert::error::{ConvertResult, parse_lock_name};
-use crate::{truncate_to_bytes, v1};
+use crate::name_prefix::NamePrefix;
+use crate::query::{LIST_BYTES_MAX, Query, QuerySource, Scope};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::diagnostics::LockExplanation;
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::{ConvertResult, parse_lock_name};
+use sidelock_wire::{truncate_to_bytes, v1};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExplainLock {

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::name_prefix::NamePrefix;
-use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
-use crate::convert::error::{ConvertResult, decode_all, encode_all};
-use crate::{truncate_to_bytes, v1};
+use crate::name_prefix::NamePrefix;
+use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use sidelock_table::views::diagnostics::{DEADLOCKS_SHOWN_MAX, DeadlockView};
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::{ConvertResult, decode_all, encode_all};
+use sidelock_wire::{truncate_to_bytes, v1};
 
 /// How many of the newest deadlocks are grouped.
 const GROUPED_MAX: usize = 1_000;

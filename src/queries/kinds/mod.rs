@@ -1,10 +1,4 @@
-//! The reads of the lock table. Each is one type that implements [`Query`], in a file of its own, with a line in the list
-//! below. Sidecars, fleets, nodes and replays handle all of them as [`AnyQuery`].
-
-mod any_query;
-mod name_prefix;
-mod page;
-mod query;
+//! The queries. Each has a file of its own, and a line in the list below.
 
 pub mod contention;
 pub mod deadlocks;
@@ -17,10 +11,9 @@ pub mod sessions;
 pub mod token;
 pub mod waits;
 
-pub use any_query::{AnyOutput, AnyQuery, ErasedQuery, ListedQuery};
-pub use name_prefix::{NamePrefix, SHARED_PREFIXES_MAX};
-pub use page::Page;
-pub use query::{Access, Query, QuerySource, Scope};
+use crate::any_query::{self, AnyOutput, AnyQuery, ListedQuery};
+use crate::name_prefix::NamePrefix;
+use crate::query::Query;
 
 any_query::list_queries! {
     // Each type with its field in the messages `Query` and `QueryReply`.

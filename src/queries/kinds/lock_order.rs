@@ -1,11 +1,11 @@
 //! The observed orders of lock classes, and the orders that policies declare.
 
-use super::name_prefix::NamePrefix;
-use super::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
-use crate::convert::error::ConvertResult;
-use crate::{truncate_to_bytes, v1};
+use crate::name_prefix::NamePrefix;
+use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
 use sidelock_table::views::diagnostics::LockOrderView;
 use sidelock_table::views::name_filter::NameFilter;
+use sidelock_wire::convert::error::ConvertResult;
+use sidelock_wire::{truncate_to_bytes, v1};
 
 /// Lock classes of one reported cycle.
 const CYCLE_CLASSES_MAX: usize = 64;

@@ -12,7 +12,7 @@ use sidelock_table::views::name_filter::NameFilter;
 pub const SHARED_PREFIXES_MAX: usize = 32;
 
 /// By default, names stay as they are.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NamePrefix {
     own: Arc<str>,
     /// Sorted. None starts with another.

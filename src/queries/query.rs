@@ -12,73 +12,38 @@ use sidelock_table::views::locks::{
 };
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_wire::ITEM_BYTES_MAX;
-use sidelock_wire::convert::ConvertError;
+use sidelock_wire::convert::Field;
 
 /// Bytes of a list in a reply, unless its first item alone is larger.
 pub(crate) const LIST_BYTES_MAX: usize = ITEM_BYTES_MAX / 2;
 
-/// A read of the lock table. The methods are in the order of its path from a sidecar to a node and back. The defaults fit a
-/// query about all locks that does not wait.
+/// A read of the lock table. The methods are in the order of its path from a sidecar to a node and back. The query and its
+/// output become protobuf messages as a [`Field`].
 pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
-    type Output: Debug + Clone + Eq + Send + Sync + 'static;
-    /// The protobuf form of the query.
-    type Request;
+    type Output: Field<Self::Reply> + Debug + Clone + Eq + Send + Sync + 'static;
     /// The protobuf form of the output. Queries that share a field of the reply have the same output.
     type Reply;
 
-    fn scope(&self) -> Scope<'_> {
-        Scope::AllClusters
-    }
-
-    /// The consistency with which a sidecar reads if its caller has requested this one.
-    fn consistency(&self, requested: Consistency) -> Consistency {
-        requested
-    }
-
-    /// How long a long poll waits for an output that [is news](Self::is_news).
-    fn wait(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    fn set_wait(&mut self, _wait: Duration) {}
-
-    /// For how many items a sidecar reserves memory until the reply arrives. `None` if the output is not a list.
-    fn items_max(&self) -> Option<usize> {
-        Some(PAGE_MAX)
-    }
+    fn profile(&self) -> Profile<'_>;
 
     /// Changes an app's names to those of the cluster. `None` if a name becomes too long.
     fn add_prefix(self, _prefix: &NamePrefix) -> Option<Self> {
         Some(self)
     }
 
-    /// For a list that is sorted by the app's names: one more query for each shared prefix that it covers. The sidecar
-    /// [merges](Self::merge) the outputs.
-    fn shared_parts(&self, _prefix: &NamePrefix) -> Vec<Self> {
-        Vec::new()
-    }
-
-    fn encode(&self) -> Self::Request;
-
-    fn decode(request: Self::Request) -> Result<Self, ConvertError>;
-
-    fn access(&self) -> Access<'_> {
-        Access::All(self.scope().lock().map_or("", LockName::as_str))
-    }
-
-    /// Before a linearizable read, sidecars with a delegation for one of these locks report their local claims. Then the
-    /// returned query runs instead of this one. A list looks for up to `count_max` delegations, and its query ends where the
-    /// search has ended.
+    /// Before a linearizable read, sidecars with a delegation for one of these locks report their local claims. A list looks
+    /// for up to `count_max` delegations, and then ends where that search has ended.
     fn locks_to_resolve(
-        &self,
-        _source: &dyn QuerySource,
+        &mut self,
+        _table: &Table,
         _visible: &NameFilter,
         _count_max: usize,
-    ) -> (Vec<LockName>, Self) {
-        (Vec::from_iter(self.scope().lock().cloned()), self.clone())
+    ) -> Vec<LockName> {
+        Vec::from_iter(self.profile().scope.lock().cloned())
     }
 
-    /// Must look at a limited number of objects, because a node applies no command while its table is read.
+    /// The output names no lock outside of `visible`, except that of the query. Must look at a limited number of objects,
+    /// because a node applies no command while its table is read.
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output;
 
     /// Continues a scan after this output. The node [merges](Self::merge) the parts.
@@ -86,35 +51,56 @@ pub trait Query: Debug + Clone + Eq + Send + Sync + 'static {
         None
     }
 
-    /// Removes what the caller may not read, if [`Self::run`] has not left it out.
-    fn redact(&self, _output: &mut Self::Output, _visible: &NameFilter) {}
-
     /// If one of these locks is delegated, the output may be older than the table.
     fn shown_locks(&self, _output: &Self::Output) -> Vec<LockName> {
-        Vec::from_iter(self.scope().lock().cloned())
+        Vec::from_iter(self.profile().scope.lock().cloned())
     }
 
     /// Shortens lists so that the reply fits into a frame. A shortened reply has the total number, or where the next page
     /// starts.
-    fn encode_output(output: &Self::Output) -> Self::Reply;
-
-    fn decode_output(reply: Self::Reply) -> Result<Self::Output, ConvertError>;
-
-    /// Whether a sidecar saves its local grants before it returns the output, which may show them.
-    fn shows_local_grants(&self) -> bool {
-        false
-    }
-
-    /// Whether the output ends a long poll.
-    fn is_news(&self, _output: &Self::Output) -> bool {
-        true
-    }
+    fn shorten(reply: &mut Self::Reply);
 
     /// Changes the cluster's names to those of an app.
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix);
 
-    /// Combines the outputs of two clusters of a fleet. Not called if the [`Scope`] is one cluster.
+    /// Combines the outputs of two clusters of a fleet, or of two parts of a scan.
     fn merge(&self, one: Self::Output, other: Self::Output) -> Self::Output;
+}
+
+/// What sidecars and nodes need to know of a query before it runs.
+#[derive(Debug, Clone, Copy)]
+pub struct Profile<'a> {
+    pub scope: Scope<'a>,
+    pub access: Access<'a>,
+    /// The consistency with which a sidecar reads, whatever its caller has requested.
+    pub consistency: Option<Consistency>,
+    /// For how many items a sidecar reserves memory until the reply arrives. `None` if the output is not a list.
+    pub items_max: Option<usize>,
+    /// Whether a sidecar saves its local grants before it returns the output, which may show them.
+    pub shows_local_grants: bool,
+}
+
+impl<'a> Profile<'a> {
+    /// For a list about those locks with this prefix that the caller may read.
+    pub(crate) fn of_prefix(prefix: &'a str) -> Self {
+        Self {
+            scope: Scope::AllClusters,
+            access: Access::Filtered(prefix),
+            consistency: None,
+            items_max: Some(PAGE_MAX),
+            shows_local_grants: false,
+        }
+    }
+
+    pub(crate) fn of_lock(name: &'a LockName) -> Self {
+        Self {
+            scope: Scope::Lock(name),
+            access: Access::All(name.as_str()),
+            consistency: None,
+            items_max: None,
+            shows_local_grants: true,
+        }
+    }
 }
 
 /// Which clusters of a fleet answer a query.
@@ -170,7 +156,7 @@ pub trait QuerySource {
 }
 
 impl dyn QuerySource + '_ {
-    pub(crate) fn read<R>(&self, read: impl Fn(&Table) -> R) -> R {
+    pub fn read<R>(&self, read: impl Fn(&Table) -> R) -> R {
         let mut result = None;
         self.with_table(&mut |table| result = Some(read(table)));
         result.expect("a source passes its table")

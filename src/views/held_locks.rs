@@ -5,8 +5,8 @@ use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
 use super::waits::ClaimSummaryBody;
+use sidelock_queries::held_locks::{HeldLock, HeldLocksView};
 use sidelock_table::duration::millis;
-use sidelock_table::views::held_locks::{HeldLock, HeldLocksView};
 
 /// A lock that is held.
 #[derive(Debug, Serialize, ToSchema)]

@@ -32,7 +32,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("timers", "config platform"),
     ("tls", "config platform"),
     ("ui", "config platform"),
-    ("views", "config"),
+    ("views", "config queries"),
     ("wire", ""),
 ];
 

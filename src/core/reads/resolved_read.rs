@@ -48,11 +48,12 @@ pub async fn read_resolved(
     let pauses = can_pause && query.scope().lock().is_none() && query.wait().is_zero();
     let mut pause = None;
     // If the first delegations are in use, a small page needs no more of them.
-    let mut count_max = query.items_max().unwrap_or(1).min(PAGE_MAX);
+    let mut count_max = query.profile().items_max.unwrap_or(1).min(PAGE_MAX);
     let mut shown = Vec::new();
     let mut round = 1;
     loop {
-        let (mut locks, bounded) = query.locks_to_resolve(reader, &visible, count_max);
+        let mut bounded = query.clone();
+        let mut locks = reader.read(|table| bounded.locks_to_resolve(table, &visible, count_max));
         locks.append(&mut shown);
         let locks = only_delegated(reader, locks);
         if pauses && !locks.is_empty() {

@@ -401,9 +401,7 @@ impl TableReader {
             let remaining = deadline.since(self.0.clock.now());
             // The watch begins before the read, so it misses no record.
             let watch = self.read(|_table| self.watch(Watched::History));
-            let visible = rights.readable();
-            let mut page = poll.run(self, &visible);
-            poll.redact(&mut page, &visible);
+            let page = poll.run(self, &rights.readable());
             let is_over = poll.is_news(&page) || remaining.is_zero();
             let Some(mut watch) = watch.filter(|_| !is_over) else {
                 return page;

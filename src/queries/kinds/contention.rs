@@ -3,11 +3,10 @@
 use std::cmp::Reverse;
 
 use crate::name_prefix::NamePrefix;
-use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
+use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
 use sidelock_table::views::contention::{ContendedLock, ContentionView, TimeWindow};
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::{ConvertResult, require};
-use sidelock_wire::{truncate_to_bytes, v1};
+use sidelock_wire::{convert_struct, truncate_to_bytes, v1};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetContention {
@@ -15,41 +14,22 @@ pub struct GetContention {
     pub limit: u32,
 }
 
+convert_struct!(GetContention <=> v1::ContentionQuery { window, limit });
+
 impl Query for GetContention {
     type Output = ContentionView;
-    type Request = v1::ContentionQuery;
     type Reply = v1::Contention;
 
-    fn encode(&self) -> Self::Request {
-        v1::ContentionQuery {
-            window: self.window.as_str().to_owned(),
-            limit: self.limit,
-        }
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        Ok(Self {
-            window: require("ContentionQuery.window", TimeWindow::parse(&request.window))?,
-            limit: request.limit,
-        })
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Filtered("")
+    fn profile(&self) -> Profile<'_> {
+        Profile::of_prefix("")
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         source.contention(self.window, self.limit as usize, visible)
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut reply = v1::Contention::from(output);
+    fn shorten(reply: &mut Self::Reply) {
         truncate_to_bytes(&mut reply.locks, LIST_BYTES_MAX);
-        reply
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        reply.try_into()
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::name_prefix::NamePrefix;
-use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
+use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
 use sidelock_table::views::diagnostics::{DEADLOCKS_SHOWN_MAX, DeadlockView};
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::{ConvertResult, decode_all, encode_all};
-use sidelock_wire::{truncate_to_bytes, v1};
+use sidelock_wire::{fields, truncate_to_bytes, v1};
 
 /// How many of the newest deadlocks are grouped.
 const GROUPED_MAX: usize = 1_000;
@@ -19,21 +18,16 @@ pub struct ListDeadlocks {
     pub limit: u32,
 }
 
+fields! {
+    ListDeadlocks as u32: |query| query.limit, |_, limit| Ok(Self { limit });
+}
+
 impl Query for ListDeadlocks {
     type Output = Vec<DeadlockView>;
-    type Request = u32;
     type Reply = v1::Deadlocks;
 
-    fn encode(&self) -> Self::Request {
-        self.limit
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        Ok(Self { limit: request })
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Filtered("")
+    fn profile(&self) -> Profile<'_> {
+        Profile::of_prefix("")
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
@@ -41,14 +35,8 @@ impl Query for ListDeadlocks {
         source.read(|table| table.newest_deadlocks(limit, visible))
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut deadlocks = encode_all(output);
-        truncate_to_bytes(&mut deadlocks, LIST_BYTES_MAX);
-        v1::Deadlocks { deadlocks }
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        decode_all(reply.deadlocks)
+    fn shorten(reply: &mut Self::Reply) {
+        truncate_to_bytes(&mut reply.deadlocks, LIST_BYTES_MAX);
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
@@ -88,33 +76,24 @@ impl ListDeadlockCycles {
     }
 }
 
+fields! {
+    ListDeadlockCycles as u32: |query| query.limit, |_, limit| Ok(Self { limit });
+}
+
 impl Query for ListDeadlockCycles {
     type Output = Vec<DeadlockView>;
-    type Request = u32;
     type Reply = v1::Deadlocks;
 
-    fn encode(&self) -> Self::Request {
-        self.limit
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        Ok(Self { limit: request })
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Filtered("")
+    fn profile(&self) -> Profile<'_> {
+        Profile::of_prefix("")
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         self.group(source.read(|table| table.newest_deadlocks(GROUPED_MAX, visible)))
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        ListDeadlocks::encode_output(output)
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        ListDeadlocks::decode_output(reply)
+    fn shorten(reply: &mut Self::Reply) {
+        ListDeadlocks::shorten(reply);
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {

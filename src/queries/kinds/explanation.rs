@@ -2,12 +2,13 @@
 
 use super::history::{redact_records, strip_records};
 use crate::name_prefix::NamePrefix;
-use crate::query::{LIST_BYTES_MAX, Query, QuerySource, Scope};
+use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::views::diagnostics::LockExplanation;
+use sidelock_table::views::locks::PAGE_MAX;
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::{ConvertResult, parse_lock_name};
-use sidelock_wire::{truncate_to_bytes, v1};
+use sidelock_wire::convert::error::parse_lock_name;
+use sidelock_wire::{fields, truncate_to_bytes, v1};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExplainLock {
@@ -22,13 +23,22 @@ impl ExplainLock {
     }
 }
 
+fields! {
+    ExplainLock as String:
+        |query| query.name.to_string(),
+        |_, name| parse_lock_name("DiagnosticQuery.lock_explanation", &name).map(Self::new);
+}
+
 impl Query for ExplainLock {
     type Output = LockExplanation;
-    type Request = String;
     type Reply = v1::LockExplanation;
 
-    fn scope(&self) -> Scope<'_> {
-        Scope::Lock(&self.name)
+    fn profile(&self) -> Profile<'_> {
+        Profile {
+            items_max: Some(PAGE_MAX),
+            shows_local_grants: false,
+            ..Profile::of_lock(&self.name)
+        }
     }
 
     fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
@@ -36,16 +46,7 @@ impl Query for ExplainLock {
         Some(self)
     }
 
-    fn encode(&self) -> Self::Request {
-        self.name.to_string()
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        let name = parse_lock_name("DiagnosticQuery.lock_explanation", &request)?;
-        Ok(Self::new(name))
-    }
-
-    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
         let mut explanation = source.read(|table| match self.before {
             None => table.explain_lock(&self.name, age),
@@ -64,6 +65,7 @@ impl Query for ExplainLock {
             }
         });
         source.fill_times(&mut explanation.history);
+        redact(&mut explanation, visible);
         explanation
     }
 
@@ -74,27 +76,9 @@ impl Query for ExplainLock {
         })
     }
 
-    fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
-        redact_records(&mut output.history, visible);
-        for waiter in &mut output.queue {
-            let all = waiter.other_blocked_locks.len();
-            waiter
-                .other_blocked_locks
-                .retain(|name| visible.contains(name));
-            let hidden = all - waiter.other_blocked_locks.len();
-            waiter.hidden_lock_count = u32::try_from(hidden).unwrap_or(u32::MAX);
-        }
-    }
-
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut reply = v1::LockExplanation::from(output);
+    fn shorten(reply: &mut Self::Reply) {
         truncate_to_bytes(&mut reply.holders, LIST_BYTES_MAX / 2);
         truncate_to_bytes(&mut reply.queue, LIST_BYTES_MAX / 2);
-        reply
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        reply.try_into()
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
@@ -113,5 +97,18 @@ impl Query for ExplainLock {
             unsearched_before: older.unsearched_before,
             ..one
         }
+    }
+}
+
+/// Removes the names of other locks that the caller may not read.
+fn redact(output: &mut LockExplanation, visible: &NameFilter) {
+    redact_records(&mut output.history, visible);
+    for waiter in &mut output.queue {
+        let all = waiter.other_blocked_locks.len();
+        waiter
+            .other_blocked_locks
+            .retain(|name| visible.contains(name));
+        let hidden = all - waiter.other_blocked_locks.len();
+        waiter.hidden_lock_count = u32::try_from(hidden).unwrap_or(u32::MAX);
     }
 }

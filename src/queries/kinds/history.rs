@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::name_prefix::{NamePrefix, SHARED_PREFIXES_MAX};
-use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
+use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource, Scope};
+use sidelock_table::Table;
 use sidelock_table::duration::{millis, millis_u32};
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::HistoryEvent;
@@ -13,10 +14,12 @@ use sidelock_table::views::locks::{
     Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, ListQuery, PAGE_MAX,
 };
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::{
-    ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
-};
-use sidelock_wire::{truncate_to_bytes, v1};
+use sidelock_wire::convert::error::{ConvertResult, FieldProblem, invalid};
+use sidelock_wire::convert::{Field, page_limit, zero_if_none};
+use sidelock_wire::{convert_struct, truncate_to_bytes, v1};
+
+/// A sidecar has no cache of the history: it always reads the most current one that it can get.
+const CONSISTENCY: Consistency = Consistency::Available;
 
 /// A page of a lock's history, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,22 +29,19 @@ pub struct GetHistory {
     pub limit: usize,
 }
 
+convert_struct!(GetHistory <=> v1::GetHistory { name, before as zero_if_none, limit as page_limit });
+
 impl Query for GetHistory {
     type Output = HistoryPage;
-    type Request = v1::GetHistory;
     type Reply = v1::History;
 
-    fn scope(&self) -> Scope<'_> {
-        Scope::HistoryOf(&self.name)
-    }
-
-    /// A sidecar has no cache of the history: it always reads the most current one that it can get.
-    fn consistency(&self, _requested: Consistency) -> Consistency {
-        Consistency::Available
-    }
-
-    fn items_max(&self) -> Option<usize> {
-        Some(self.limit)
+    fn profile(&self) -> Profile<'_> {
+        Profile {
+            scope: Scope::HistoryOf(&self.name),
+            consistency: Some(CONSISTENCY),
+            items_max: Some(self.limit),
+            ..Profile::of_lock(&self.name)
+        }
     }
 
     fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
@@ -49,56 +49,20 @@ impl Query for GetHistory {
         Some(self)
     }
 
-    fn encode(&self) -> Self::Request {
-        v1::GetHistory {
-            name: self.name.to_string(),
-            limit: u32::try_from(self.limit).unwrap_or(u32::MAX),
-            before: self.before.unwrap_or_default().0,
-        }
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        Ok(Self {
-            name: parse_lock_name("GetHistory.name", &request.name)?,
-            before: (request.before > 0).then_some(Revision(request.before)),
-            limit: (request.limit as usize).clamp(1, PAGE_MAX),
-        })
-    }
-
-    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let ((mut records, next), dropped_up_to) = source.read(|table| {
             let page = table.lock_history(&self.name, self.before, self.limit);
             (page, table.lock_history_gap(&self.name))
         });
         source.fill_times(&mut records);
-        page_of(records, next, dropped_up_to)
+        redact_records(&mut records, visible);
+        HistoryPage::new(records, next, dropped_up_to)
     }
 
-    fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
-        redact_records(&mut output.records, visible);
-    }
-
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut records: Vec<v1::HistoryRecord> = encode_all(&output.records);
-        let next_before = match truncate_to_bytes(&mut records, LIST_BYTES_MAX) {
-            true => records.last().map_or(0, |record| record.revision),
-            false => output.next().unwrap_or_default().0,
-        };
-        v1::History {
-            records,
-            next_before,
-            dropped_up_to: output.dropped_up_to.0,
+    fn shorten(reply: &mut Self::Reply) {
+        if truncate_to_bytes(&mut reply.records, LIST_BYTES_MAX) {
+            reply.next_before = reply.records.last().map_or(0, |record| record.revision);
         }
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        let next = (reply.next_before > 0).then_some(Revision(reply.next_before));
-        let dropped_up_to = Revision(reply.dropped_up_to);
-        Ok(page_of(decode_all(reply.records)?, next, dropped_up_to))
-    }
-
-    fn shows_local_grants(&self) -> bool {
-        true
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
@@ -118,7 +82,7 @@ impl Query for GetHistory {
         records.truncate(self.limit);
         let last = records.last().filter(|_| is_cut).map(|it| it.revision);
         let next = last.or(searched_to);
-        page_of(records, next, dropped_up_to)
+        HistoryPage::new(records, next, dropped_up_to)
     }
 }
 
@@ -132,48 +96,25 @@ pub struct ListHistory {
     pub wait: Duration,
 }
 
-impl Query for ListHistory {
-    type Output = HistoryPage;
-    type Request = v1::ListHistory;
-    type Reply = v1::History;
-
-    /// Each cluster numbers its records by itself, so a reader can follow only one of them.
-    fn scope(&self) -> Scope<'_> {
-        Scope::OneCluster
-    }
-
-    /// As for [`GetHistory`].
-    fn consistency(&self, _requested: Consistency) -> Consistency {
-        Consistency::Available
-    }
-
-    fn wait(&self) -> Duration {
+impl ListHistory {
+    pub(crate) fn wait(&self) -> Duration {
         match self.query.source {
             HistorySource::Table => self.wait,
             HistorySource::Attempts => Duration::ZERO,
         }
     }
 
-    fn set_wait(&mut self, wait: Duration) {
-        self.wait = wait;
+    pub fn is_news(&self, output: &HistoryPage) -> bool {
+        !output.records.is_empty() || output.has_more
     }
+}
 
-    fn items_max(&self) -> Option<usize> {
-        Some(self.query.limit)
-    }
-
-    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
-        let query = &mut self.query;
-        query.shared_prefixes = prefix.shared_under(&query.prefix);
-        query.prefix.insert_str(0, prefix.before(&query.prefix));
-        Some(self)
-    }
-
-    fn encode(&self) -> Self::Request {
+impl Field<v1::ListHistory> for ListHistory {
+    fn encode(&self) -> v1::ListHistory {
         v1::ListHistory {
             prefix: self.query.prefix.clone(),
             shared_prefixes: self.query.shared_prefixes.clone(),
-            limit: u32::try_from(self.query.limit).unwrap_or(u32::MAX),
+            limit: page_limit::encode(&self.query.limit),
             after: self.query.after.0,
             attempts: self.query.source == HistorySource::Attempts,
             since_ms: self.since.map_or(0, |since| millis(since).max(1)),
@@ -181,7 +122,7 @@ impl Query for ListHistory {
         }
     }
 
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
+    fn decode(_: &'static str, request: v1::ListHistory) -> ConvertResult<Self> {
         if request.shared_prefixes.len() > SHARED_PREFIXES_MAX {
             return invalid("ListHistory.shared_prefixes", FieldProblem::Length);
         }
@@ -193,7 +134,7 @@ impl Query for ListHistory {
             prefix: request.prefix,
             shared_prefixes: request.shared_prefixes,
             after: Revision(request.after),
-            limit: (request.limit as usize).clamp(1, PAGE_MAX),
+            limit: page_limit::decode("ListHistory.limit", request.limit)?,
         };
         Ok(Self {
             query,
@@ -201,20 +142,38 @@ impl Query for ListHistory {
             wait: Duration::from_millis(request.wait_ms.into()),
         })
     }
+}
 
-    fn access(&self) -> Access<'_> {
-        Access::Filtered(&self.query.prefix)
+impl Query for ListHistory {
+    type Output = HistoryPage;
+    type Reply = v1::History;
+
+    fn profile(&self) -> Profile<'_> {
+        Profile {
+            // Each cluster numbers its records by itself, so a reader can follow only one of them.
+            scope: Scope::OneCluster,
+            consistency: Some(CONSISTENCY),
+            items_max: Some(self.query.limit),
+            ..Profile::of_prefix(&self.query.prefix)
+        }
+    }
+
+    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
+        let query = &mut self.query;
+        query.shared_prefixes = prefix.shared_under(&query.prefix);
+        query.prefix.insert_str(0, prefix.before(&query.prefix));
+        Some(self)
     }
 
     /// The first page gets the local claims of some locks under the prefix.
     fn locks_to_resolve(
-        &self,
-        source: &dyn QuerySource,
+        &mut self,
+        table: &Table,
         visible: &NameFilter,
         _count_max: usize,
-    ) -> (Vec<LockName>, Self) {
+    ) -> Vec<LockName> {
         if self.query.after != Revision(0) || self.query.source != HistorySource::Table {
-            return (Vec::new(), self.clone());
+            return Vec::new();
         }
         let visible = &visible.intersection(&NameFilter::new(self.query.prefixes()));
         let list = ListQuery {
@@ -223,42 +182,31 @@ impl Query for ListHistory {
             limit: PAGE_MAX,
             after: None,
         };
-        let (locks, _) = source.read(|table| table.delegations_in_page(&list, visible, PAGE_MAX));
-        (locks, self.clone())
+        table.delegations_in_page(&list, visible, PAGE_MAX).0
     }
 
-    fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
+    fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let mut query = self.query.clone();
         if let Some(age) = self.since {
             let older = source.newest_older_than(query.source, age);
             query.after = query.after.max(older.unwrap_or_default());
         }
-        if query.source == HistorySource::Attempts {
-            return source.attempts_after(&query);
-        }
-        let mut page = source.read(|table| table.history_after(&query));
-        source.fill_times(&mut page.records);
+        let mut page = match query.source {
+            HistorySource::Attempts => source.attempts_after(&query),
+            HistorySource::Table => {
+                let mut page = source.read(|table| table.history_after(&query));
+                source.fill_times(&mut page.records);
+                page
+            }
+        };
+        redact_records(&mut page.records, visible);
+        // A record may have no readable lock under the prefix.
+        page.records.retain(|view| query.selects(&view.record));
         page
     }
 
-    /// Also removes the records without a readable lock under the prefix.
-    fn redact(&self, output: &mut Self::Output, visible: &NameFilter) {
-        redact_records(&mut output.records, visible);
-        output
-            .records
-            .retain(|view| self.query.selects(&view.record));
-    }
-
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        GetHistory::encode_output(output)
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        GetHistory::decode_output(reply)
-    }
-
-    fn is_news(&self, output: &Self::Output) -> bool {
-        !output.records.is_empty() || output.has_more
+    fn shorten(reply: &mut Self::Reply) {
+        GetHistory::shorten(reply);
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
@@ -267,20 +215,6 @@ impl Query for ListHistory {
 
     fn merge(&self, one: Self::Output, _other: Self::Output) -> Self::Output {
         one
-    }
-}
-
-fn page_of(
-    records: Vec<HistoryView>,
-    next: Option<Revision>,
-    dropped_up_to: Revision,
-) -> HistoryPage {
-    let last = records.last().map(|record| record.revision);
-    HistoryPage {
-        up_to: next.or(last).unwrap_or_default(),
-        dropped_up_to,
-        has_more: next.is_some(),
-        records,
     }
 }
 

@@ -1,11 +1,10 @@
 //! The observed orders of lock classes, and the orders that policies declare.
 
 use crate::name_prefix::NamePrefix;
-use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
+use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
 use sidelock_table::views::diagnostics::LockOrderView;
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::ConvertResult;
-use sidelock_wire::{truncate_to_bytes, v1};
+use sidelock_wire::{convert_struct, truncate_to_bytes, v1};
 
 /// Lock classes of one reported cycle.
 const CYCLE_CLASSES_MAX: usize = 64;
@@ -13,39 +12,27 @@ const CYCLE_CLASSES_MAX: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetLockOrder;
 
+convert_struct!(GetLockOrder <=> v1::LockOrderQuery {});
+
 impl Query for GetLockOrder {
     type Output = LockOrderView;
-    type Request = v1::LockOrderQuery;
     type Reply = v1::LockOrder;
 
-    fn encode(&self) -> Self::Request {
-        v1::LockOrderQuery {}
-    }
-
-    fn decode(_request: Self::Request) -> ConvertResult<Self> {
-        Ok(Self)
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Filtered("")
+    fn profile(&self) -> Profile<'_> {
+        Profile::of_prefix("")
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         source.read(|table| table.lock_order_view(visible))
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut reply = v1::LockOrder::from(output);
+    fn shorten(reply: &mut Self::Reply) {
         for edge in &mut reply.edges {
             edge.closed_cycle.truncate(CYCLE_CLASSES_MAX);
         }
+        let edge_count = reply.edges.len();
         truncate_to_bytes(&mut reply.edges, LIST_BYTES_MAX);
-        reply.missed_edges += (output.edges.len() - reply.edges.len()) as u64;
-        reply
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        reply.try_into()
+        reply.missed_edges += (edge_count - reply.edges.len()) as u64;
     }
 
     /// Classes keep the cluster's names, as the prefixes of policies do.

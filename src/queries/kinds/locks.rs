@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use crate::name_prefix::NamePrefix;
 use crate::page::Page;
-use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource, Scope};
+use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
+use sidelock_table::Table;
 use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{LockName, Revision};
-use sidelock_table::views::locks::{ListQuery, LockStateFilter, LockView, PAGE_MAX};
+use sidelock_table::views::locks::{ListQuery, LockStateFilter, LockView};
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::{
-    ConvertResult, FieldProblem, decode_all, invalid, parse_lock_name,
-};
-use sidelock_wire::{truncate_to_bytes, v1};
+use sidelock_wire::convert::error::{ConvertResult, parse_lock_name};
+use sidelock_wire::convert::{Field, page_limit, zero_if_none};
+use sidelock_wire::{convert_struct, truncate_to_bytes, v1};
 
 /// Reads a lock. With `after`, waits up to `wait` for a greater revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,39 +32,22 @@ impl GetLock {
         }
     }
 
+    pub(crate) fn wait(&self) -> Duration {
+        self.after.map_or(Duration::ZERO, |_| self.wait)
+    }
+
+    pub fn is_news(&self, output: &LockView) -> bool {
+        self.after.is_none_or(|after| output.revision > after)
+    }
+
     /// `None` unless this is a long poll.
     pub fn waits_after(&self) -> Option<Revision> {
         self.after.filter(|_| !self.wait.is_zero())
     }
 }
 
-impl Query for GetLock {
-    type Output = LockView;
-    type Request = v1::GetLock;
-    type Reply = v1::Lock;
-
-    fn scope(&self) -> Scope<'_> {
-        Scope::Lock(&self.name)
-    }
-
-    fn wait(&self) -> Duration {
-        self.after.map_or(Duration::ZERO, |_| self.wait)
-    }
-
-    fn set_wait(&mut self, wait: Duration) {
-        self.wait = wait;
-    }
-
-    fn items_max(&self) -> Option<usize> {
-        None
-    }
-
-    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
-        self.name = prefix.add(&self.name).ok()?;
-        Some(self)
-    }
-
-    fn encode(&self) -> Self::Request {
+impl Field<v1::GetLock> for GetLock {
+    fn encode(&self) -> v1::GetLock {
         v1::GetLock {
             name: self.name.to_string(),
             after_revision: self.waits_after().unwrap_or_default().0,
@@ -72,35 +55,35 @@ impl Query for GetLock {
         }
     }
 
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
+    fn decode(_: &'static str, request: v1::GetLock) -> ConvertResult<Self> {
         Ok(Self {
             name: parse_lock_name("GetLock.name", &request.name)?,
             after: (request.wait_ms > 0).then_some(Revision(request.after_revision)),
             wait: Duration::from_millis(request.wait_ms.into()),
         })
     }
+}
+
+impl Query for GetLock {
+    type Output = LockView;
+    type Reply = v1::Lock;
+
+    fn profile(&self) -> Profile<'_> {
+        Profile::of_lock(&self.name)
+    }
+
+    fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
+        self.name = prefix.add(&self.name).ok()?;
+        Some(self)
+    }
 
     fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         source.read(|table| table.lock_view(&self.name))
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut lock = v1::Lock::from(output);
-        truncate_to_bytes(&mut lock.holders, LIST_BYTES_MAX / 2);
-        truncate_to_bytes(&mut lock.queue, LIST_BYTES_MAX / 2);
-        lock
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        reply.try_into()
-    }
-
-    fn shows_local_grants(&self) -> bool {
-        true
-    }
-
-    fn is_news(&self, output: &Self::Output) -> bool {
-        self.after.is_none_or(|after| output.revision > after)
+    fn shorten(reply: &mut Self::Reply) {
+        truncate_to_bytes(&mut reply.holders, LIST_BYTES_MAX / 2);
+        truncate_to_bytes(&mut reply.queue, LIST_BYTES_MAX / 2);
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
@@ -149,13 +132,35 @@ impl From<ListQuery> for ListLocks {
     }
 }
 
+convert_struct!(ListLocks <=> v1::ListLocks, before_decode = check_cursor {
+    prefix,
+    state as zero_if_none,
+    limit as page_limit,
+    cursor: after as zero_if_none;
+    unsent last
+});
+
+fn check_cursor(request: &v1::ListLocks) -> ConvertResult<()> {
+    match request.after.as_str() {
+        "" => Ok(()),
+        name => parse_lock_name("ListLocks.after", name).map(drop),
+    }
+}
+
+type LockPage = Page<LockView>;
+
+convert_struct!(LockPage <=> v1::Locks { items: locks, next_cursor: next_after as zero_if_none });
+
 impl Query for ListLocks {
     type Output = Page<LockView>;
-    type Request = v1::ListLocks;
     type Reply = v1::Locks;
 
-    fn items_max(&self) -> Option<usize> {
-        Some(self.limit)
+    fn profile(&self) -> Profile<'_> {
+        Profile {
+            items_max: Some(self.limit),
+            shows_local_grants: true,
+            ..Profile::of_prefix(&self.prefix)
+        }
     }
 
     fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
@@ -168,72 +173,15 @@ impl Query for ListLocks {
         Some(self)
     }
 
-    fn shared_parts(&self, prefix: &NamePrefix) -> Vec<Self> {
-        let shared = prefix.shared_under(&self.prefix).into_iter();
-        shared
-            .map(|prefix| Self {
-                prefix,
-                ..self.clone()
-            })
-            .collect()
-    }
-
-    fn encode(&self) -> Self::Request {
-        let state = match self.state {
-            None => v1::LockState::Unspecified,
-            Some(LockStateFilter::Held) => v1::LockState::Held,
-            Some(LockStateFilter::Contended) => v1::LockState::Contended,
-            Some(LockStateFilter::Closed) => v1::LockState::Closed,
-        };
-        v1::ListLocks {
-            prefix: self.prefix.clone(),
-            state: state.into(),
-            limit: u32::try_from(self.limit).unwrap_or(u32::MAX),
-            after: self.cursor.clone().unwrap_or_default(),
-        }
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        let state = match v1::LockState::try_from(request.state) {
-            Ok(v1::LockState::Unspecified) => None,
-            Ok(v1::LockState::Held) => Some(LockStateFilter::Held),
-            Ok(v1::LockState::Contended) => Some(LockStateFilter::Contended),
-            Ok(v1::LockState::Closed) => Some(LockStateFilter::Closed),
-            Err(_) => return invalid("ListLocks.state", FieldProblem::Missing),
-        };
-        let cursor = match request.after.as_str() {
-            "" => None,
-            name => Some(parse_lock_name("ListLocks.after", name)?.to_string()),
-        };
-        Ok(Self {
-            prefix: request.prefix,
-            state,
-            limit: (request.limit as usize).clamp(1, PAGE_MAX),
-            cursor,
-            last: None,
-        })
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Filtered(&self.prefix)
-    }
-
     fn locks_to_resolve(
-        &self,
-        source: &dyn QuerySource,
+        &mut self,
+        table: &Table,
         visible: &NameFilter,
         count_max: usize,
-    ) -> (Vec<LockName>, Self) {
-        let query = self.table_query();
-        let (locks, last) =
-            source.read(|table| table.delegations_in_page(&query, visible, count_max));
-        (
-            locks,
-            Self {
-                last,
-                ..self.clone()
-            },
-        )
+    ) -> Vec<LockName> {
+        let (locks, last) = table.delegations_in_page(&self.table_query(), visible, count_max);
+        self.last = last;
+        locks
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
@@ -247,25 +195,13 @@ impl Query for ListLocks {
         output.items.iter().map(|lock| lock.name.clone()).collect()
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut locks: Vec<v1::Lock> = output.items.iter().map(GetLock::encode_output).collect();
-        let next = match truncate_to_bytes(&mut locks, LIST_BYTES_MAX) {
-            true => locks.last().map(|lock| lock.name.clone()),
-            false => output.next_cursor.clone(),
-        };
-        let next_after = next.unwrap_or_default();
-        v1::Locks { locks, next_after }
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        Ok(Page {
-            items: decode_all(reply.locks)?,
-            next_cursor: Some(reply.next_after).filter(|after| !after.is_empty()),
-        })
-    }
-
-    fn shows_local_grants(&self) -> bool {
-        true
+    fn shorten(reply: &mut Self::Reply) {
+        reply.locks.iter_mut().for_each(GetLock::shorten);
+        if truncate_to_bytes(&mut reply.locks, LIST_BYTES_MAX)
+            && let Some(last) = reply.locks.last()
+        {
+            reply.next_after = last.name.clone();
+        }
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {

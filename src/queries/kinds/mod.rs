@@ -11,11 +11,9 @@ pub mod sessions;
 pub mod token;
 pub mod waits;
 
-use crate::any_query::{self, AnyOutput, AnyQuery, ListedQuery};
-use crate::name_prefix::NamePrefix;
-use crate::query::Query;
+use crate::query_list::list_queries;
 
-any_query::list_queries! {
+list_queries! {
     // Each type with its field in the messages `Query` and `QueryReply`.
     plain {
         locks::GetLock: GetLock => Lock,

@@ -1,12 +1,11 @@
 //! Whether a fencing token is current.
 
 use crate::name_prefix::NamePrefix;
-use crate::query::{Access, Query, QuerySource, Scope};
+use crate::query::{Access, Profile, Query, QuerySource};
 use sidelock_table::id::{LockName, Token};
 use sidelock_table::views::locks::{Consistency, TokenStatus};
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::{ConvertResult, parse_lock_name, parse_token};
-use sidelock_wire::v1;
+use sidelock_wire::{convert_struct, v1};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifyToken {
@@ -14,22 +13,20 @@ pub struct VerifyToken {
     pub token: Token,
 }
 
+convert_struct!(VerifyToken <=> v1::Verify { name, token });
+
 impl Query for VerifyToken {
     type Output = TokenStatus;
-    type Request = v1::Verify;
     type Reply = v1::Verified;
 
-    fn scope(&self) -> Scope<'_> {
-        Scope::Lock(&self.name)
-    }
-
-    /// A stale answer would be useless.
-    fn consistency(&self, _requested: Consistency) -> Consistency {
-        Consistency::Linearizable
-    }
-
-    fn items_max(&self) -> Option<usize> {
-        None
+    fn profile(&self) -> Profile<'_> {
+        Profile {
+            // A resource that checks tokens needs no more rights than the apps that send them.
+            access: Access::ReadOrClaim(self.name.as_str()),
+            // A stale answer would be useless.
+            consistency: Some(Consistency::Linearizable),
+            ..Profile::of_lock(&self.name)
+        }
     }
 
     fn add_prefix(mut self, prefix: &NamePrefix) -> Option<Self> {
@@ -37,40 +34,11 @@ impl Query for VerifyToken {
         Some(self)
     }
 
-    fn encode(&self) -> Self::Request {
-        v1::Verify {
-            name: self.name.to_string(),
-            token: self.token.get(),
-        }
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        Ok(Self {
-            name: parse_lock_name("Verify.name", &request.name)?,
-            token: parse_token("Verify.token", request.token)?,
-        })
-    }
-
-    /// A resource that checks tokens needs no more rights than the apps that send them.
-    fn access(&self) -> Access<'_> {
-        Access::ReadOrClaim(self.name.as_str())
-    }
-
     fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
         source.read(|table| table.verify_token(&self.name, self.token))
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        output.into()
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        reply.try_into()
-    }
-
-    fn shows_local_grants(&self) -> bool {
-        true
-    }
+    fn shorten(_reply: &mut Self::Reply) {}
 
     fn strip_prefix(_output: &mut Self::Output, _prefix: &NamePrefix) {}
 

@@ -1,12 +1,12 @@
 //! The wait-for graph.
 
 use crate::name_prefix::NamePrefix;
-use crate::query::{Access, LIST_BYTES_MAX, Query, QuerySource};
+use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
+use sidelock_table::Table;
 use sidelock_table::id::LockName;
 use sidelock_table::views::diagnostics::WaitGraphView;
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_wire::convert::error::ConvertResult;
-use sidelock_wire::{truncate_to_bytes, v1};
+use sidelock_wire::{convert_struct, truncate_to_bytes, v1};
 
 /// By default, the graph lacks the claims that wait for a delegated lock within its sidecar.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,45 +26,28 @@ impl GetWaits {
     }
 }
 
+convert_struct!(GetWaits <=> v1::WaitsQuery { has_local_waiters: local_waiters; unsent is_incomplete });
+
 impl Query for GetWaits {
     type Output = WaitGraphView;
-    type Request = v1::WaitsQuery;
     type Reply = v1::WaitGraph;
 
-    fn encode(&self) -> Self::Request {
-        v1::WaitsQuery {
-            local_waiters: self.has_local_waiters,
-        }
-    }
-
-    fn decode(request: Self::Request) -> ConvertResult<Self> {
-        Ok(Self {
-            has_local_waiters: request.local_waiters,
-            is_incomplete: false,
-        })
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Filtered("")
+    fn profile(&self) -> Profile<'_> {
+        Profile::of_prefix("")
     }
 
     fn locks_to_resolve(
-        &self,
-        source: &dyn QuerySource,
+        &mut self,
+        table: &Table,
         visible: &NameFilter,
         count_max: usize,
-    ) -> (Vec<LockName>, Self) {
-        let (locks, is_incomplete) = match self.has_local_waiters {
-            true => source.read(|table| table.delegated_locks(visible, count_max)),
-            false => (Vec::new(), false),
-        };
-        (
-            locks,
-            Self {
-                is_incomplete,
-                ..*self
-            },
-        )
+    ) -> Vec<LockName> {
+        if !self.has_local_waiters {
+            return Vec::new();
+        }
+        let (locks, is_incomplete) = table.delegated_locks(visible, count_max);
+        self.is_incomplete = is_incomplete;
+        locks
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
@@ -73,14 +56,8 @@ impl Query for GetWaits {
         graph
     }
 
-    fn encode_output(output: &Self::Output) -> Self::Reply {
-        let mut reply = v1::WaitGraph::from(output);
+    fn shorten(reply: &mut Self::Reply) {
         reply.truncated |= truncate_to_bytes(&mut reply.edges, LIST_BYTES_MAX);
-        reply
-    }
-
-    fn decode_output(reply: Self::Reply) -> ConvertResult<Self::Output> {
-        reply.try_into()
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {

@@ -350,7 +350,7 @@ impl Driver {
 
     /// Names have the sidecar's prefix.
     async fn read_once(&self, query: AnyQuery, consistency: Consistency) -> ReadAnswer {
-        let shows_local_grants = query.shows_local_grants();
+        let shows_local_grants = query.profile().shows_local_grants;
         let reserved = list_bytes(&query).map(|it| self.memory.reserve(MemoryUse::Requests, it));
         let _reply_memory = reserved.transpose().map_err(Unavailable::MemoryFull)?;
         let read = self.ask(|manager, now| manager.read(now, query, consistency));
@@ -364,7 +364,7 @@ impl Driver {
 
 /// What a list reserves while it waits. That bounds how many large replies arrive at once.
 fn list_bytes(query: &AnyQuery) -> Option<usize> {
-    Some(query.items_max()?.min(LISTED_ITEMS_MAX) * LISTED_ITEM_BYTES)
+    Some(query.profile().items_max?.min(LISTED_ITEMS_MAX) * LISTED_ITEM_BYTES)
 }
 
 fn log_wrong_reply(error: &Unavailable) {

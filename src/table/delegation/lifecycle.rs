@@ -38,7 +38,7 @@ impl Table {
         self.delegation_states.get(&claim_ref)
     }
 
-    pub(crate) fn is_delegated(&self, claim_ref: ClaimRef) -> bool {
+    pub fn is_delegated(&self, claim_ref: ClaimRef) -> bool {
         matches!(
             self.delegation_states.get(&claim_ref),
             Some(DelegationState::Granted { .. })
@@ -424,7 +424,7 @@ impl Table {
     }
 
     /// The local claim that uses a delegation, if the sidecar has reported one.
-    pub(crate) fn local_holder(&self, claim_ref: ClaimRef) -> Option<ClaimSummary> {
+    pub fn local_holder(&self, claim_ref: ClaimRef) -> Option<ClaimSummary> {
         let Some(DelegationState::Granted {
             recall: Recall::InUse(info),
             ..

@@ -384,11 +384,8 @@ impl Table {
         (records, next)
     }
 
-    pub(super) fn hold_time(
-        &self,
-        holder: ClaimRef,
-        age: impl Fn(Revision) -> Duration,
-    ) -> Duration {
+    /// `age` returns a lower bound for the time since a revision.
+    pub fn hold_time(&self, holder: ClaimRef, age: impl Fn(Revision) -> Duration) -> Duration {
         match self.claims.get(&holder).expect(CLAIM_IS_LIVE).stage {
             ClaimStage::Holding {
                 granted_at,

@@ -207,6 +207,17 @@ pub struct HistoryPage {
 }
 
 impl HistoryPage {
+    /// `next` is the cursor of the next page.
+    pub fn new(records: Vec<HistoryView>, next: Option<Revision>, dropped_up_to: Revision) -> Self {
+        let last = records.last().map(|record| record.revision);
+        Self {
+            up_to: next.or(last).unwrap_or_default(),
+            dropped_up_to,
+            has_more: next.is_some(),
+            records,
+        }
+    }
+
     /// The cursor of the next page, or `None` after the last one.
     pub fn next(&self) -> Option<Revision> {
         self.has_more.then_some(self.up_to)
@@ -252,6 +263,15 @@ impl Table {
                     || self.counters.newest_forgotten_revision > after
             }
         }
+    }
+
+    /// The locks in use whose names are visible and greater than `after`, by name. Free locks may be among them.
+    pub fn visible_locks<'a>(
+        &'a self,
+        visible: &'a NameFilter,
+        after: Option<&'a LockName>,
+    ) -> impl Iterator<Item = (&'a LockName, &'a Lock)> {
+        visible.entries(&self.locks, after)
     }
 
     /// Locks in use, by name. The second value is the cursor for the next call, or `None` after the last lock.

@@ -1,6 +1,5 @@
 pub mod contention;
 pub mod diagnostics;
-pub mod held_locks;
 pub mod locks;
 pub mod name_filter;
 pub mod session_listing;

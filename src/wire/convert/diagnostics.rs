@@ -1,22 +1,22 @@
 //! The outputs of diagnostic queries. The disk uses the same message for lock orders.
 
-use std::time::Duration;
-
 use super::error::{
-    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_claim_id,
-    parse_lock_name, require,
+    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, require,
 };
-use super::field::decode_team;
-use crate::{convert_struct, v1};
-use sidelock_table::claim::ClaimSummary;
-use sidelock_table::duration::millis;
-use sidelock_table::id::{ClaimId, LockName, Revision};
+use super::field::{decode_team, fields, millis};
+use super::read::name_requests;
+use crate::{convert_struct, message_field, v1};
 use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock_table::views::diagnostics::{
     DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView, SessionSummary,
     SessionsView, WaitGraphView, WaiterDetails,
 };
-use sidelock_table::views::locks::{HolderView, LockView, WaiterView};
+
+fields! {
+    Vec<DeadlockView> as v1::Deadlocks:
+        |list| v1::Deadlocks { deadlocks: encode_all(list) },
+        |_, list| decode_all(list.deadlocks);
+}
 
 convert_struct!(DeadlockView <=> v1::DeadlockView { revision, victim, edges, unix_ms, repeats });
 
@@ -43,6 +43,8 @@ convert_struct!(LockOrderSample <=> v1::LockOrderSample {
     identity,
     revision,
 });
+
+message_field!(LockOrderView <=> v1::LockOrder);
 
 impl From<&LockOrderView> for v1::LockOrder {
     fn from(order: &LockOrderView) -> Self {
@@ -125,109 +127,36 @@ fn parse_lock_class(field: &'static str, text: &str) -> ConvertResult<LockClass>
     }
 }
 
-impl From<&LockExplanation> for v1::LockExplanation {
-    fn from(explanation: &LockExplanation) -> Self {
-        // Reuses the encoding of a lock. Its holders and waiters are in the same order as the details.
-        let lock = v1::Lock::from(&LockView {
-            name: explanation.name.clone(),
-            holders: explanation
-                .holders
-                .iter()
-                .map(|it| it.holder.clone())
-                .collect(),
-            holder_count: explanation.holder_count,
-            queue: explanation
-                .queue
-                .iter()
-                .map(|it| it.waiter.clone())
-                .collect(),
-            waiter_count: explanation.waiter_count,
-            lock_delay_ms: explanation.lock_delay_ms,
-            revision: Revision(0),
-        });
-        let holders = lock.holders.into_iter().zip(&explanation.holders);
-        let queue = lock.queue.into_iter().zip(&explanation.queue);
-        Self {
-            name: lock.name,
-            holders: holders
-                .map(|(holder, about)| v1::HolderDetails {
-                    holder: Some(holder),
-                    held_ms: millis(about.held_for),
-                    is_delegated: about.is_delegated,
-                    local_holder: about.local_holder.as_ref().map(Into::into),
-                })
-                .collect(),
-            queue: queue
-                .map(|(waiter, about)| v1::WaiterDetails {
-                    waiter: Some(waiter),
-                    blockers: about.blockers.iter().map(ClaimId::to_string).collect(),
-                    blocker_count: about.blocker_count,
-                    other_blocked_locks: about
-                        .other_blocked_locks
-                        .iter()
-                        .map(LockName::to_string)
-                        .collect(),
-                    is_try: about.is_try,
-                    hidden_lock_count: about.hidden_lock_count,
-                })
-                .collect(),
-            waiters: lock.waiters,
-            lock_delay_ms: lock.lock_delay_ms,
-            history: encode_all(&explanation.history),
-            holder_count: lock.holder_count,
-        }
-    }
+convert_struct!(LockExplanation <=> v1::LockExplanation, after_encode = name_lock {
+    name,
+    holders,
+    holder_count,
+    queue,
+    waiter_count: waiters,
+    lock_delay_ms,
+    history;
+    unsent unsearched_before
+});
+
+fn name_lock(mut lock: v1::LockExplanation) -> v1::LockExplanation {
+    let holders = lock.holders.iter_mut().flat_map(|it| &mut it.holder);
+    let queue = lock.queue.iter_mut().flat_map(|it| &mut it.waiter);
+    name_requests(&lock.name, holders, queue);
+    lock
 }
 
-impl TryFrom<v1::LockExplanation> for LockExplanation {
-    type Error = ConvertError;
+convert_struct!(HolderDetails <=> v1::HolderDetails {
+    holder,
+    held_for: held_ms as millis,
+    is_delegated,
+    local_holder,
+});
 
-    fn try_from(explanation: v1::LockExplanation) -> ConvertResult<Self> {
-        Ok(Self {
-            name: parse_lock_name("LockExplanation.name", &explanation.name)?,
-            holders: decode_all(explanation.holders)?,
-            holder_count: explanation.holder_count,
-            queue: decode_all(explanation.queue)?,
-            waiter_count: explanation.waiters,
-            lock_delay_ms: explanation.lock_delay_ms,
-            history: decode_all(explanation.history)?,
-            unsearched_before: None,
-        })
-    }
-}
-
-impl TryFrom<v1::HolderDetails> for HolderDetails {
-    type Error = ConvertError;
-
-    fn try_from(details: v1::HolderDetails) -> ConvertResult<Self> {
-        Ok(Self {
-            holder: HolderView::try_from(require("HolderDetails.holder", details.holder)?)?,
-            held_for: Duration::from_millis(details.held_ms),
-            is_delegated: details.is_delegated,
-            local_holder: details
-                .local_holder
-                .map(ClaimSummary::try_from)
-                .transpose()?,
-        })
-    }
-}
-
-impl TryFrom<v1::WaiterDetails> for WaiterDetails {
-    type Error = ConvertError;
-
-    fn try_from(details: v1::WaiterDetails) -> ConvertResult<Self> {
-        let blockers = details.blockers.iter();
-        let blockers = blockers.map(|id| parse_claim_id("WaiterDetails.blockers", id));
-        let other_locks = details.other_blocked_locks.iter();
-        let other_locks =
-            other_locks.map(|name| parse_lock_name("WaiterDetails.other_blocked_locks", name));
-        Ok(Self {
-            waiter: WaiterView::try_from(require("WaiterDetails.waiter", details.waiter)?)?,
-            blockers: blockers.collect::<ConvertResult<_>>()?,
-            blocker_count: details.blocker_count,
-            other_blocked_locks: other_locks.collect::<ConvertResult<_>>()?,
-            is_try: details.is_try,
-            hidden_lock_count: details.hidden_lock_count,
-        })
-    }
-}
+convert_struct!(WaiterDetails <=> v1::WaiterDetails {
+    waiter,
+    blockers,
+    blocker_count,
+    other_blocked_locks,
+    hidden_lock_count,
+    is_try,
+});

@@ -83,7 +83,7 @@ pub(super) fn parse_session_id(field: &'static str, value: u64) -> ConvertResult
     Ok(SessionId(value))
 }
 
-pub fn parse_token(field: &'static str, value: u64) -> ConvertResult<Token> {
+pub(crate) fn parse_token(field: &'static str, value: u64) -> ConvertResult<Token> {
     Token::new(value).ok_or(ConvertError {
         field,
         problem: FieldProblem::Range,
@@ -105,7 +105,7 @@ pub(super) fn encode_tokens(tokens: &[Token]) -> Vec<u64> {
 }
 
 /// Converts each element, and stops at the first error.
-pub fn decode_all<A, B, C>(list: Vec<A>) -> ConvertResult<C>
+pub(crate) fn decode_all<A, B, C>(list: Vec<A>) -> ConvertResult<C>
 where
     B: TryFrom<A, Error = ConvertError>,
     C: FromIterator<B>,
@@ -114,7 +114,7 @@ where
 }
 
 /// Encodes each element.
-pub fn encode_all<'a, A, B>(list: &'a [A]) -> Vec<B>
+pub(crate) fn encode_all<'a, A, B>(list: &'a [A]) -> Vec<B>
 where
     B: From<&'a A>,
 {

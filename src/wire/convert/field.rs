@@ -22,9 +22,10 @@ pub trait Field<Wire>: Sized {
 }
 
 /// Implements [`Field`] from its two functions, written as closures.
+#[macro_export]
 macro_rules! fields {
     ($($type:ty as $wire:ty: |$value:pat_param| $encode:expr, |$field:pat_param, $raw:pat_param| $decode:expr;)+) => {$(
-        impl $crate::convert::field::Field<$wire> for $type {
+        impl $crate::convert::Field<$wire> for $type {
             #[inline]
             fn encode(&self) -> $wire {
                 let $value = self;
@@ -136,6 +137,35 @@ pub mod zero_if_none {
             true => Ok(None),
             false => T::decode(field, wire).map(Some),
         }
+    }
+}
+
+/// The number of items in a page. A node corrects one that is out of range.
+pub mod page_limit {
+    use crate::convert::error::ConvertResult;
+    use sidelock_table::views::locks::PAGE_MAX;
+
+    pub fn encode(limit: &usize) -> u32 {
+        u32::try_from(*limit).unwrap_or(u32::MAX)
+    }
+
+    pub fn decode(_: &'static str, limit: u32) -> ConvertResult<usize> {
+        Ok((limit as usize).clamp(1, PAGE_MAX))
+    }
+}
+
+/// A duration in milliseconds.
+pub mod millis {
+    use std::time::Duration;
+
+    use crate::convert::error::ConvertResult;
+
+    pub fn encode(span: &Duration) -> u64 {
+        sidelock_table::duration::millis(*span)
+    }
+
+    pub fn decode(_: &'static str, millis: u64) -> ConvertResult<Duration> {
+        Ok(Duration::from_millis(millis))
     }
 }
 

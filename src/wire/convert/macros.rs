@@ -17,14 +17,18 @@
 /// ```
 ///
 /// Fields are decoded in this order. `before_decode` is optional: a `fn(&mut Message) -> Result<(), ConvertError>` that
-/// checks what the types do not, or fills in what earlier releases omit.
+/// checks what the types do not, or fills in what earlier releases omit. So is `after_encode`: a
+/// `fn(Message) -> Message` that fills in what the message repeats.
 #[macro_export]
 macro_rules! convert_struct {
-    ($type:ident <=> $schema:ident::$message:ident $(, before_decode = $prepare:ident)? { $($fields:tt)* }) => {
+    (
+        $type:ident <=> $schema:ident::$message:ident
+        $(, before_decode = $prepare:ident)? $(, after_encode = $complete:ident)? { $($fields:tt)* }
+    ) => {
         impl From<&$type> for $schema::$message {
             fn from(value: &$type) -> Self {
                 let $crate::convert_fields!(pattern($type) $($fields)*) = value;
-                $crate::convert_fields!(encode($schema::$message) $($fields)*)
+                $($complete)?($crate::convert_fields!(encode($schema::$message) $($fields)*))
             }
         }
 

@@ -26,7 +26,7 @@ mod transaction;
 
 pub use error::{ConvertError, FieldProblem};
 pub use event::{decode_event, encode_event};
-pub use field::{Field, micros, zero_if_none};
+pub use field::{Field, micros, page_limit, zero_if_none};
 pub use reply::{
     NodeAnswer, decode_operation_reply, decode_renewal_reply, encode_applied_reply,
     encode_operation_reply, encode_renewal_reply, operation_not_leader, renewal_not_leader,

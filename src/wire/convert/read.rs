@@ -2,73 +2,74 @@
 
 use super::claim::encode_claim_summary;
 use super::error::{
-    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_lock_name,
-    parse_token, require,
+    ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, parse_token,
+    require,
 };
-use super::field::decode_team;
-use super::field::fields;
-use crate::{convert_oneof, convert_struct, v1};
+use super::field::{Field, decode_team, fields, zero_if_none};
+use crate::{convert_enum, convert_oneof, convert_struct, message_field, v1};
 use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
 use sidelock_table::id::Revision;
 use sidelock_table::reply::BreakReply;
 use sidelock_table::state::lock_table::{HistoryEvent, HistoryRecord};
 use sidelock_table::state::record_details::{RecordDetails, RecordTime};
-use sidelock_table::views::locks::{HistoryView, HolderView, LockView, TokenStatus, WaiterView};
+use sidelock_table::views::locks::{
+    HistoryPage, HistoryView, HolderView, LockStateFilter, LockView, TokenStatus, WaiterView,
+};
 
-impl From<&LockView> for v1::Lock {
-    fn from(lock: &LockView) -> Self {
-        let holders = lock.holders.iter().map(|holder| v1::Holder {
-            claim: Some(encode_claim_summary(
-                holder.claim,
-                &holder.info,
-                &holder.identity,
-            )),
-            request: Some(encode_lock_request(lock, holder.mode)),
-            token: holder.token.get(),
-            metadata: holder.metadata.clone(),
-            value: holder.value.as_deref().map(str::to_owned),
-            break_requested: holder.break_requested,
-        });
-        let queue = lock.queue.iter().map(|waiter| v1::Waiter {
-            claim: Some(encode_claim_summary(
-                waiter.claim,
-                &waiter.info,
-                &waiter.identity,
-            )),
-            request: Some(encode_lock_request(lock, waiter.mode)),
-        });
-        Self {
-            name: lock.name.to_string(),
-            holders: holders.collect(),
-            queue: queue.collect(),
-            waiters: lock.waiter_count,
-            lock_delay_ms: lock.lock_delay_ms,
-            revision: lock.revision.0,
-            holder_count: lock.holder_count,
-        }
+convert_enum!(LockStateFilter <=> v1::LockState, else Missing { Held, Contended, Closed });
+
+convert_struct!(LockView <=> v1::Lock, after_encode = name_lock {
+    name,
+    holders,
+    holder_count,
+    queue,
+    waiter_count: waiters,
+    lock_delay_ms,
+    revision,
+});
+
+fn name_lock(mut lock: v1::Lock) -> v1::Lock {
+    name_requests(&lock.name, lock.holders.iter_mut(), lock.queue.iter_mut());
+    lock
+}
+
+/// In a message, each holder and waiter repeats the name of the lock.
+pub(super) fn name_requests<'a>(
+    name: &str,
+    holders: impl Iterator<Item = &'a mut v1::Holder>,
+    queue: impl Iterator<Item = &'a mut v1::Waiter>,
+) {
+    let held = holders.map(|holder| &mut holder.request);
+    for request in held.chain(queue.map(|it| &mut it.request)).flatten() {
+        request.name = name.to_owned();
     }
 }
 
-fn encode_lock_request(lock: &LockView, mode: Mode) -> v1::LockRequest {
-    v1::LockRequest::from(&LockRequest {
-        name: lock.name.clone(),
+/// [`name_requests`] completes it.
+fn unnamed_request(mode: Mode) -> v1::LockRequest {
+    let (mode, permits, limit) = mode.encode();
+    v1::LockRequest {
+        name: String::new(),
         mode,
-    })
+        permits,
+        limit,
+    }
 }
 
-impl TryFrom<v1::Lock> for LockView {
-    type Error = ConvertError;
+message_field!(HolderView <=> v1::Holder);
+message_field!(WaiterView <=> v1::Waiter);
+message_field!(HistoryView <=> v1::HistoryRecord);
 
-    fn try_from(lock: v1::Lock) -> ConvertResult<Self> {
-        Ok(Self {
-            name: parse_lock_name("Lock.name", &lock.name)?,
-            holders: decode_all(lock.holders)?,
-            holder_count: lock.holder_count,
-            queue: decode_all(lock.queue)?,
-            waiter_count: lock.waiters,
-            lock_delay_ms: lock.lock_delay_ms,
-            revision: Revision(lock.revision),
-        })
+impl From<&HolderView> for v1::Holder {
+    fn from(view: &HolderView) -> Self {
+        Self {
+            claim: Some(encode_claim_summary(view.claim, &view.info, &view.identity)),
+            request: Some(unnamed_request(view.mode)),
+            token: view.token.get(),
+            metadata: view.metadata.clone(),
+            value: view.value.encode(),
+            break_requested: view.break_requested,
+        }
     }
 }
 
@@ -88,6 +89,15 @@ impl TryFrom<v1::Holder> for HolderView {
             value: holder.value.map(Into::into),
             break_requested: holder.break_requested,
         })
+    }
+}
+
+impl From<&WaiterView> for v1::Waiter {
+    fn from(view: &WaiterView) -> Self {
+        Self {
+            claim: Some(encode_claim_summary(view.claim, &view.info, &view.identity)),
+            request: Some(unnamed_request(view.mode)),
+        }
     }
 }
 
@@ -175,6 +185,16 @@ convert_struct!(RecordDetails <=> v1::RecordDetails {
 });
 
 fields! {
+    HistoryPage as v1::History:
+        |page| v1::History {
+            records: encode_all(&page.records),
+            next_before: zero_if_none::encode(&page.next()),
+            dropped_up_to: page.dropped_up_to.0,
+        },
+        |field, page| {
+            let next = zero_if_none::decode(field, page.next_before)?;
+            Ok(Self::new(decode_all(page.records)?, next, Revision(page.dropped_up_to)))
+        };
     RecordTime as Option<u64>:
         |time| match *time {
             RecordTime::Unlogged => None,

@@ -1,7 +1,7 @@
 //! Two teams on one cluster: each sees the diagnostics of its own locks, and nothing of the other's.
 
 use serde_json::{Value, json};
-use sidelock::table::views::held_locks::PART_LOCKS_MAX;
+use sidelock::queries::held_locks::PART_LOCKS_MAX;
 use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;

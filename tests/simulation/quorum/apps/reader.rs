@@ -5,6 +5,7 @@ use std::task::Poll;
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use sidelock::queries::held_locks::ListHeldLocks;
+use sidelock::queries::held_locks::SortKey;
 use sidelock::queries::locks::{GetLock, ListLocks};
 use sidelock::queries::token::VerifyToken;
 use sidelock::queries::waits::GetWaits;
@@ -12,7 +13,6 @@ use sidelock::queries::{AnyQuery, ListedQuery};
 use sidelock::sidecar::lock_manager::state::CallerResponse;
 use sidelock::sidecar::service::Consistency;
 use sidelock::table::id::LockName;
-use sidelock::table::views::held_locks::SortKey;
 use sidelock::table::views::locks::LockStateFilter;
 
 use super::call::Call;

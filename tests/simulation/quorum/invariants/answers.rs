@@ -4,6 +4,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use sidelock::queries::held_locks::HeldLocksView;
 use sidelock::queries::held_locks::ListHeldLocks;
 use sidelock::queries::locks::{GetLock, ListLocks};
 use sidelock::queries::token::VerifyToken;
@@ -14,7 +15,6 @@ use sidelock::table::claim::Mode;
 use sidelock::table::durable::key_view::KeyView;
 use sidelock::table::id::{LockName, Token};
 use sidelock::table::views::diagnostics::WaitGraphView;
-use sidelock::table::views::held_locks::HeldLocksView;
 use sidelock::table::views::locks::{LockStateFilter, LockView, TokenStatus};
 
 use crate::model::{ClaimNumber, Model, ModelClaim};

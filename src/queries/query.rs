@@ -156,7 +156,7 @@ pub trait QuerySource {
 }
 
 impl dyn QuerySource + '_ {
-    pub fn read<R>(&self, read: impl Fn(&Table) -> R) -> R {
+    pub(crate) fn read<R>(&self, read: impl Fn(&Table) -> R) -> R {
         let mut result = None;
         self.with_table(&mut |table| result = Some(read(table)));
         result.expect("a source passes its table")

@@ -19,15 +19,16 @@ use crate::cli::print;
 use crate::cli::server::listeners;
 use crate::cli::server::shutdown::ShutdownSignals;
 use crate::config::address::ListenAddress;
+use crate::core::auth::access::Rights;
 use crate::core::backup::replay::{MoveError, Replay, Target};
 use crate::core::backup::replayed_table::ReplayedTable;
+use crate::core::reads::execute::{TableSource, execute};
 use crate::core::replay_server;
-use crate::queries::Query;
+use crate::queries::ListedQuery;
 use crate::queries::explanation::ExplainLock;
 use crate::table::fleet::hash_slot::HashSlot;
 use crate::table::id::{LockName, Revision};
-use crate::table::views::locks::{HistoryQuery, HistoryView, ListQuery, PAGE_MAX};
-use crate::table::views::name_filter::NameFilter;
+use crate::table::views::locks::{Consistency, HistoryQuery, HistoryView, ListQuery, PAGE_MAX};
 use crate::views::explanation::LockExplanationBody;
 use crate::views::history::HistoryItemBody;
 
@@ -62,11 +63,11 @@ pub async fn run(args: Args) -> CommandResult {
     args.page.install();
     match args.http {
         Some(http) => serve(&args, http).await,
-        None => print_log(&args),
+        None => print_log(&args).await,
     }
 }
 
-fn print_log(args: &Args) -> CommandResult {
+async fn print_log(args: &Args) -> CommandResult {
     let mut table = ReplayedTable::open(&args.file)?;
     let until = Revision(args.until.unwrap_or(u64::MAX));
     if until < table.revision() {
@@ -79,7 +80,7 @@ fn print_log(args: &Args) -> CommandResult {
     loop {
         print_events(args, &table, &mut shown, until)?;
         if table.revision() >= until || !table.apply_next()? {
-            return print_locks(args, &table);
+            return print_locks(args, &table).await;
         }
     }
 }
@@ -121,7 +122,7 @@ fn print_events(
 }
 
 /// Prints the requested lock, or else all locks in use.
-fn print_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
+async fn print_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
     if !args.json {
         let revision = table.revision().0;
         let part = args.until.filter(|until| *until < revision);
@@ -142,12 +143,12 @@ fn print_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
         return Ok(exit::OK);
     }
     match &args.lock {
-        Some(name) => print_lock(args, table, name.clone()),
-        None => print_all_locks(args, table),
+        Some(name) => print_lock(args, table, name.clone()).await,
+        None => print_all_locks(args, table).await,
     }
 }
 
-fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
+async fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
     let mut query = ListQuery {
         prefix: String::new(),
         state: None,
@@ -160,7 +161,7 @@ fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
             return print::line("none is in use");
         }
         for lock in locks {
-            print_lock(args, table, lock.name)?;
+            print_lock(args, table, lock.name).await?;
         }
         if next.is_none() {
             return Ok(exit::OK);
@@ -169,12 +170,10 @@ fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
     }
 }
 
-fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> CommandResult {
-    let (query, all) = (ExplainLock::new(name), NameFilter::all());
-    let mut explanation = query.run(table, &all);
-    while let Some(part) = query.next_part(&explanation) {
-        explanation = part.merge(explanation, part.run(table, &all));
-    }
+async fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> CommandResult {
+    let (source, query) = (TableSource::Replay(table), ExplainLock::new(name).erase());
+    let result = execute(source, &query, &Rights::default(), Consistency::Cached).await;
+    let explanation = result.map_err(Failure::usage)?.0.take::<ExplainLock>();
     let mut lock = to_json(&LockExplanationBody::new(table.freshness(), &explanation));
     if let Some(members) = lock.as_object_mut() {
         // Its events are printed already.

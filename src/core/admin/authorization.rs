@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
@@ -19,6 +19,7 @@ use crate::auth::rules::Right;
 use sidelock_config::limits;
 use sidelock_http::json_object::parse_document;
 use sidelock_http::request::body::{check_content_type, collect_body};
+use sidelock_http::locks::query_routes;
 use sidelock_http::server::{ClientConnection, check_admitted};
 use sidelock_telemetry::logging::audit::BodyExcerpt;
 use sidelock_queries::Access;
@@ -31,17 +32,11 @@ use sidelock_views::problem::{Problem, ProblemCode};
 pub(crate) const PUBLIC_PATHS: &[&str] = &["/livez", "/readyz", "/metrics"];
 
 /// The handlers of these leave out what the caller may not read.
-const FILTERED_PATHS: &[&str] = &[
-    "/v1/contention",
-    "/v1/deadlocks",
-    "/v1/fleet/clusters",
-    "/v1/held-locks",
-    "/v1/history",
-    "/v1/lock-order",
-    "/v1/locks",
-    "/v1/sessions",
-    "/v1/waits",
-];
+static FILTERED_PATHS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let queries = query_routes::<AdminContext>().into_iter();
+    let paths = queries.map(|(path, ..)| path);
+    paths.chain(["/v1/fleet/clusters"]).collect()
+});
 
 /// Checks requests that read the state of the whole cluster. The handlers check reads of single locks, and changes. Turns
 /// the problems of all of them into responses.
@@ -158,12 +153,15 @@ fn check_request(admin: &AdminContext, request: &Request) -> Result<(), Problem>
         return Ok(());
     }
     let rights = admin.access_control.rights(caller);
-    authorize_read(&rights, caller, "").map_err(|problem| match path {
+    if rights.allows(Right::Read, "") {
+        return Ok(());
+    }
+    Err(match path {
         "/" | "/ui" | "/ui/" if rights.identity().is_none() => forbidden(
             caller,
             "see this; `sidelock ui` opens the page with the operator's certificate",
         ),
-        _ => problem,
+        _ => forbidden(caller, "see this"),
     })
 }
 
@@ -203,28 +201,15 @@ impl AdminRequest {
         }
     }
 
-    /// Checks the right to read a lock, or all locks whose names start with `name`. Pass the same text that is then looked
-    /// up.
-    pub(super) fn authorize_read(&self, name: &str) -> Result<(), Problem> {
-        authorize_read(&self.rights, self.connection.as_ref(), name)
+    pub(super) fn forbidden_read(&self) -> Problem {
+        forbidden(self.connection.as_ref(), "see this")
     }
 
     pub(super) fn authorize_access(&self, access: Access<'_>) -> Result<(), Problem> {
         match self.rights.allows_access(access) {
             true => Ok(()),
-            false => Err(forbidden(self.connection.as_ref(), "see this")),
+            false => Err(self.forbidden_read()),
         }
-    }
-}
-
-fn authorize_read(
-    rights: &Rights,
-    caller: Option<&ConnectionInfo>,
-    name: &str,
-) -> Result<(), Problem> {
-    match rights.allows(Right::Read, name) {
-        true => Ok(()),
-        false => Err(forbidden(caller, "see this")),
     }
 }
 

@@ -16,6 +16,7 @@ use super::authorization::{AdminRequest, authorize_change, operator_name};
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::{AdminContext, AdminState};
 use crate::auth::rules::Right;
+use crate::reads::table_reader::copy_closures;
 use sidelock_config::limits;
 use sidelock_http::json::{CREATED, NO_CONTENT, json_response};
 use sidelock_http::json_object;
@@ -122,7 +123,7 @@ struct ClosureList<'a> {
 pub(super) async fn list_closures(request: AdminRequest) -> Result<Response, Problem> {
     let query = QueryParams::parse(&request.uri, &["consistency"])?;
     let read = ConsistentRead::begin(&request, ALL_LOCKS, query.consistency()?).await?;
-    let closures = read.reader.closures();
+    let closures = read.table.source().read(copy_closures);
     let items = closures.iter().map(closure_body).collect();
     Ok(read.response(&ClosureList {
         items,

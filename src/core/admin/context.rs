@@ -64,6 +64,16 @@ pub(super) enum Server {
     Replay(Arc<ReplayContext>),
 }
 
+impl Server {
+    /// The value of `sidelock_mode`.
+    pub(super) fn mode(&self) -> &'static str {
+        match self {
+            Self::Node(node) => node.mode(),
+            Self::Replay(_) => "replay",
+        }
+    }
+}
+
 impl From<Arc<AdminContext>> for Server {
     fn from(context: Arc<AdminContext>) -> Self {
         Self::Node(context)

@@ -22,7 +22,6 @@ use super::context::{AdminContext, AdminState, Server};
 use super::problem::{task_ended, unavailable};
 use super::routing::handover;
 use crate::auth::rules::Right;
-use crate::reads::table_reader::SlotHolder;
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_table::command::{Command, FleetCommand};
@@ -32,7 +31,7 @@ use sidelock_table::reply::Reply;
 use sidelock_table::views::locks::Consistency;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_views::fleet::body::FleetBody;
-use sidelock_views::fleet::moves::{GiveAwayResult, HandoverBody, SlotHolderBody};
+use sidelock_views::fleet::moves::{GiveAwayResult, HandoverBody};
 use sidelock_views::fleet::requests::{GiveAwayBody, OpenBody, UpdateBody, parse_slot};
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -190,7 +189,6 @@ async fn give_slot_away(
             Err(FleetError::InUse(_)) => {}
             // The leader has opened the slot again.
             Err(FleetError::NotClosed(_)) => {
-                let holders = holders.iter().map(holder_body).collect();
                 let body = GiveAwayResult::InUse { holders };
                 return Ok(json_response(OK, &body));
             }
@@ -221,14 +219,6 @@ async fn try_to_give_away(
         tokio::spawn(shutdown.run_until_cancelled_owned(open));
     }
     Ok(reply)
-}
-
-fn holder_body(holder: &SlotHolder) -> SlotHolderBody {
-    SlotHolderBody {
-        lock: holder.lock.to_string(),
-        claim_id: holder.claim.info.claim_id.to_string(),
-        identity: holder.claim.identity.to_string(),
-    }
 }
 
 /// Open a hash slot in this cluster

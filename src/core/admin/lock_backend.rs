@@ -1,5 +1,4 @@
-//! Connects the handlers in `sidelock_http::locks` to the lock table of a node or of a replay. Every read begins with a
-//! `ConsistentRead`, which checks the caller's rights.
+//! Connects the handlers in `sidelock_http::locks` to the lock table of a node or of a replay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +8,15 @@ use axum::http::request::Parts;
 use tokio::time::sleep;
 
 use super::authorization::{AdminRequest, authorize_change, operator_name};
-use super::consistent_read::{ALL_LOCKS, ConsistentRead};
+use super::consistent_read::{ALL_LOCKS, ANY_LOCK, ConsistentRead, read_query};
 use super::context::{AdminContext, ReplayContext, Server};
 use super::routing::placement::check_served;
 use crate::auth::rules::Right;
+use crate::reads::table_reader::copy_policies;
 use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_queries::locks::GetLock;
-use sidelock_queries::{Access, AnyOutput, AnyQuery, ListedQuery, Query, Scope};
+use sidelock_queries::{AnyOutput, AnyQuery, ListedQuery};
 use sidelock_table::command::{BreakLock, Command, PolicySet};
 use sidelock_table::fleet::placement::FIRST_CLUSTER;
 use sidelock_table::id::{LockName, Revision};
@@ -59,12 +59,11 @@ impl AdminRequest {
         let query = GetLock::now(poll.name.clone()).erase();
         while let Some(left) = poll.wait.checked_sub(BootClock.now().since(start)) {
             // Local claims of a delegated lock change the table only when somebody asks for them.
-            let mut read = ConsistentRead::begin_query(self, &query, consistency).await?;
-            read.answer(&query, &self.rights).await?;
+            read_query(self, &query, consistency).await?;
             let (table, pause) = (node.table()?, sleep(POLL_INTERVAL_MIN.min(left)));
             let change = table.reader().wait_for_change(&poll.name, after, left);
             match node.shutdown_token.run_until_cancelled(change).await {
-                Some(()) if !poll.is_news(&poll.run(table.reader(), &self.rights.readable())) => {
+                Some(()) if !poll.is_news(&table.reader().read(|it| it.lock_view(&poll.name))) => {
                     pause.await
                 }
                 Some(()) | None => break,
@@ -88,23 +87,18 @@ impl LockBackend for AdminRequest {
             self.wait_for_change(poll, after, consistency).await?;
             query = query.with_wait(Duration::ZERO);
         }
-        let mut read = ConsistentRead::begin_query(self, &query, consistency).await?;
         let pause = sleep(POLL_INTERVAL_MIN.min(query.wait()));
-        let output = read.answer(&query, &self.rights).await?;
-        if let Scope::Lock(name) = query.scope() {
-            // The lock may have left while sidecars reported their claims. Otherwise other clusters can add nothing.
-            read.reader.read(|table| check_served(table, name))?;
-            read.freshness.missing_clusters.clear();
-        }
+        let (output, freshness) = read_query(self, &query, consistency).await?;
         if !query.wait().is_zero() && !query.is_news(&output) {
             pause.await;
         }
-        Ok((output, read.freshness))
+        Ok((output, freshness))
     }
 
     async fn policies(&self, consistency: Consistency) -> ReadOutcome<Arc<PolicySet>> {
         let read = ConsistentRead::begin(self, ALL_LOCKS, consistency).await?;
-        Ok((Arc::new(read.reader.policies()), read.freshness))
+        let policies = read.table.source().read(copy_policies);
+        Ok((Arc::new(policies), read.freshness))
     }
 
     fn authorize_break(&self, name: &LockName) -> Result<(), Problem> {
@@ -145,7 +139,7 @@ impl LockBackend for AdminRequest {
     }
 
     fn of_cluster(&self, name: &str) -> Result<Arc<dyn LockBackend>, Problem> {
-        self.authorize_access(Access::Filtered(ALL_LOCKS))?;
+        self.authorize_access(ANY_LOCK)?;
         let is_own = self.node()?.table()?.reader().read(|table| {
             let fleet = table.placement().fleet();
             fleet.map_or(FIRST_CLUSTER, |fleet| &*fleet.own_name) == name
@@ -158,7 +152,7 @@ impl LockBackend for AdminRequest {
     }
 
     fn mode(&self) -> &'static str {
-        self.node().map_or("replay", AdminContext::mode)
+        self.server.mode()
     }
 
     fn check_streams(&self) -> Result<(), Problem> {

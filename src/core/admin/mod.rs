@@ -20,5 +20,4 @@ pub mod problem;
 pub mod replay;
 pub mod router;
 mod routing;
-mod table_source;
 mod ui;

@@ -14,6 +14,7 @@ use super::cluster_status::cluster_status;
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::Server;
 use super::problem::unavailable;
+use crate::reads::execute::execute;
 use sidelock_http::locks::overview_panels;
 use sidelock_table::views::locks::Consistency;
 use sidelock_ui as ui;
@@ -99,7 +100,14 @@ async fn page_data(request: &AdminRequest) -> Value {
             data.insert(MISSING_FIELD.to_owned(), missing.into());
         }
         for panel in overview_panels() {
-            let Ok(output) = read.reader.answer(&panel.query, &request.rights).await else {
+            // The panels share the confirmation above.
+            let result = execute(
+                read.table.source(),
+                &panel.query,
+                &request.rights,
+                Consistency::Cached,
+            );
+            let Ok((output, _)) = result.await else {
                 continue;
             };
             let json = panel.json(read.freshness.clone(), output);

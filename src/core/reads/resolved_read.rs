@@ -1,4 +1,4 @@
-//! Runs a query so that its output contains the local claims of delegated locks. Sidecars and operators both read this way.
+//! Runs a query so that its output contains the local claims of delegated locks.
 //!
 //! The table shows a delegated lock as held by the claim that got the delegation, and without its local waiters. So a round
 //! resolves the delegations on which the query depends, and then runs it. Unused locks drop out of a list, which leaves room
@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use super::scanner::ScannerBusy;
+use super::failure::ReadFailure;
 use super::table_reader::TableReader;
 use crate::auth::access::Rights;
-use sidelock_leader::requests::delegations::UnresolvedDelegation;
 use sidelock_mutants::{self as mutants, Mutant};
-use sidelock_queries::{AnyOutput, AnyQuery};
+use sidelock_queries::{AnyOutput, AnyQuery, Scope};
 use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::ClaimStage;
@@ -23,21 +22,18 @@ const ROUNDS_MAX: usize = 4;
 /// No third round begins later, because a sidecar reports a missing quorum if its read has no answer after some seconds.
 const LAST_ROUND_AFTER: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ResolvedReadError {
-    Unresolved(UnresolvedDelegation),
-    Busy(ScannerBusy),
-}
-
 /// The caller has checked the access, and has confirmed that this node leads.
 ///
 /// A list fails rather than show a delegation, whose claim may have ended before others in the list began. A single lock may
 /// show one that was granted during this read, because that was its state at the grant. So may a list before table version 5.
-pub async fn read_resolved(
+pub(super) async fn read_resolved(
     reader: &TableReader,
     query: &AnyQuery,
     rights: &Rights,
-) -> Result<AnyOutput, ResolvedReadError> {
+) -> Result<AnyOutput, ReadFailure> {
+    if let Scope::Lock(name) = query.scope() {
+        reader.wait_until_swept(name).await;
+    }
     let (began, visible) = (reader.now(), query.visible(&rights.readable()));
     let (revision, can_pause) = reader.read(|table| {
         (
@@ -60,13 +56,11 @@ pub async fn read_resolved(
             pause.get_or_insert_with(|| reader.pause_delegations(query.covered(&visible)));
         }
         let resolved = reader.resolve_delegations(&locks).await;
-        resolved.map_err(ResolvedReadError::Unresolved)?;
+        resolved.map_err(|_| ReadFailure::UnresolvedDelegation)?;
         if mutants::is_active(Mutant::UnusedDelegationListed) {
-            let output = reader.poll_query(query, rights).await;
-            return output.map_err(ResolvedReadError::Busy);
+            return reader.poll_query(query, rights).await;
         }
-        let output = reader.poll_query(&bounded, rights).await;
-        let output = output.map_err(ResolvedReadError::Busy)?;
+        let output = reader.poll_query(&bounded, rights).await?;
         if !query.wait().is_zero() {
             return Ok(output);
         }
@@ -79,7 +73,7 @@ pub async fn read_resolved(
         let is_late = round > 1 && reader.now().since(began) >= LAST_ROUND_AFTER;
         if round == ROUNDS_MAX || is_late || locks.is_empty() && shown.is_empty() {
             return match is_outdated {
-                true => Err(ResolvedReadError::Unresolved(UnresolvedDelegation)),
+                true => Err(ReadFailure::UnresolvedDelegation),
                 false => Ok(output),
             };
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
+use super::failure::ReadFailure;
 use sidelock_queries::{AnyOutput, AnyQuery, QuerySource};
 use sidelock_table::views::name_filter::NameFilter;
 
@@ -13,10 +14,6 @@ use sidelock_table::views::name_filter::NameFilter;
 const PAUSE: Duration = Duration::from_millis(1);
 /// A sidecar reports a missing quorum if its read has no answer after some seconds.
 const TURN_TIMEOUT: Duration = Duration::from_millis(500);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this node is searching its locks for other readers; try again")]
-pub struct ScannerBusy;
 
 /// Runs one scan at a time, so that many readers delay commands no more than one.
 #[derive(Debug, Default)]
@@ -29,7 +26,7 @@ impl Scanner {
         query: &AnyQuery,
         source: &(impl QuerySource + Clone + Send + Sync + 'static),
         visible: NameFilter,
-    ) -> Result<AnyOutput, ScannerBusy> {
+    ) -> Result<AnyOutput, ReadFailure> {
         let first = query.run(source, &visible);
         if query.next_part(&first).is_none() {
             return Ok(first);
@@ -38,21 +35,22 @@ impl Scanner {
         // A task of its own, because the stream of a frozen sidecar is not polled, and would keep its turn.
         let scan = tokio::spawn(async move {
             let _turn = timeout(TURN_TIMEOUT, turns.lock()).await.ok()?;
-            Some(read_rest(query, first, &source, &visible).await)
+            Some(read_rest(query, first, &source, &visible, || sleep(PAUSE)).await)
         });
-        scan.await.ok().flatten().ok_or(ScannerBusy)
+        scan.await.ok().flatten().ok_or(ReadFailure::Busy)
     }
 }
 
 /// Adds all further parts to the output of the first.
-pub(crate) async fn read_rest(
+pub(crate) async fn read_rest<F: Future<Output = ()>>(
     mut part: AnyQuery,
     mut output: AnyOutput,
     source: &(dyn QuerySource + Sync),
     visible: &NameFilter,
+    pause: fn() -> F,
 ) -> AnyOutput {
     while let Some(next) = part.next_part(&output) {
-        sleep(PAUSE).await;
+        pause().await;
         part = next;
         output = part.merge(output, part.run(source, visible));
     }

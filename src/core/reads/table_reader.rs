@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::scanner::{Scanner, ScannerBusy};
+use super::failure::ReadFailure;
+use super::scanner::Scanner;
 use crate::auth::access::Rights;
 use crate::entries::effect_dispatcher::EffectDispatcher;
 use crate::entries::watchers::ChangeWatch;
@@ -21,19 +22,19 @@ use sidelock_queries::history::ListHistory;
 use sidelock_queries::locks::GetLock;
 use sidelock_queries::{AnyOutput, AnyQuery, Query, QuerySource};
 use sidelock_table::Table;
-use sidelock_table::claim::ClaimSummary;
 use sidelock_table::command::{Closure, PolicySet};
 use sidelock_table::durable::lease::LeaseTimer;
 use sidelock_table::duration::millis_u32;
 use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_telemetry::contention::ContentionTracker;
+use sidelock_views::fleet::moves::SlotHolderBody;
 use sidelock_views::freshness::UNKNOWN_AGE_MS;
-use sidelock_wire::v1;
 
 /// How long a read waits for the sweep to reach its lock.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,11 +43,11 @@ const ROUND_READS_MAX: usize = 65_536;
 /// How many claims explain why a slot cannot move.
 const SLOT_HOLDERS_MAX: usize = 10;
 
-/// A claim because of which a slot cannot move.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SlotHolder {
-    pub lock: LockName,
-    pub claim: ClaimSummary,
+/// Where a lock is, if another cluster serves it.
+pub(crate) fn moved_lock(table: &Table, name: &LockName) -> Option<MovedSlot> {
+    let moved = table.placement().moved(HashSlot::of(name.as_str()));
+    // While the lock is about to move, this cluster still knows it.
+    moved.filter(|moved| moved.to.is_some())
 }
 
 /// All policies by prefix.
@@ -254,7 +255,7 @@ impl TableReader {
     }
 
     /// If the sweep has yet to reach this lock, watches it, which makes it go first. Waits for at most a second.
-    pub async fn wait_until_swept(&self, name: &LockName) {
+    pub(super) async fn wait_until_swept(&self, name: &LockName) {
         let watch = self.read(|table| {
             let (mut leader, names) = (self.0.dispatcher.leader(), std::iter::once(name));
             leader.free_locks(self.now(), table, names).first()?;
@@ -310,12 +311,13 @@ impl TableReader {
     }
 
     /// Some claims that keep a slot in use.
-    pub fn slot_holders(&self, slot: HashSlot) -> Vec<SlotHolder> {
+    pub fn slot_holders(&self, slot: HashSlot) -> Vec<SlotHolderBody> {
         self.read(|table| {
             let users = table.slot_users(slot).take(SLOT_HOLDERS_MAX);
-            let holders = users.map(|(lock, claim)| SlotHolder {
-                lock: lock.clone(),
-                claim,
+            let holders = users.map(|(lock, claim)| SlotHolderBody {
+                lock: lock.to_string(),
+                claim_id: claim.info.claim_id.to_string(),
+                identity: claim.identity.to_string(),
             });
             holders.collect()
         })
@@ -338,15 +340,6 @@ impl TableReader {
         let age = oldest.map(|oldest| self.times(|it, now| it.applied().min_age(now, oldest)));
         let seconds = age.unwrap_or_default().as_secs_f64().max(1.0);
         (grants as f64 / seconds * 10.0).round() / 10.0
-    }
-
-    /// Where a lock is, if another cluster serves it.
-    pub fn moved_lock(&self, name: &LockName) -> Option<v1::Moved> {
-        let slot = HashSlot::of(name.as_str());
-        let moved = self.read(|table| table.placement().moved(slot));
-        // While the lock is about to move, this cluster still knows it.
-        let moved = moved.filter(|moved| moved.to.is_some());
-        moved.as_ref().map(Into::into)
     }
 
     pub fn policies(&self) -> PolicySet {
@@ -376,11 +369,11 @@ impl TableReader {
     }
 
     /// Runs a query whose access the caller has checked. A long poll waits for its change.
-    pub async fn poll_query(
+    pub(super) async fn poll_query(
         &self,
         query: &AnyQuery,
         rights: &Rights,
-    ) -> Result<AnyOutput, ScannerBusy> {
+    ) -> Result<AnyOutput, ReadFailure> {
         if let Some(poll) = query.get::<GetLock>()
             && let Some(after) = poll.waits_after()
         {

@@ -8,6 +8,7 @@ use crate::auth::rules::Right;
 use crate::entries::proposer::{RequestFailure, RequestOrigin};
 use crate::raft::group::ProposeError;
 use crate::reads::replies::{ReplyResult, read_error, reply_message};
+use crate::reads::table_reader::moved_lock;
 use crate::replica::replicated_table::ReplicatedTable;
 use sidelock_leader::requests::call::{Call, Caller, Progress, Step};
 use sidelock_table::command::{BreakLock, Command};
@@ -89,8 +90,8 @@ impl CallHandler {
             return Err(v1::QueryError::Forbidden);
         }
         let name = LockName::parse(&request.name).map_err(|_| v1::QueryError::Invalid)?;
-        if let Some(moved) = reader.moved_lock(&name) {
-            return Ok(Reply::Moved(moved));
+        if let Some(moved) = reader.read(|table| moved_lock(table, &name)) {
+            return Ok(Reply::Moved((&moved).into()));
         }
         let command = Command::Break(BreakLock {
             lock: name.clone(),

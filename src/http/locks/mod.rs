@@ -19,6 +19,6 @@ mod state;
 pub use backend::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
 pub use lock_feeds::LockFeeds;
 pub use openapi_params::ConsistencyParam;
-pub use operations::{openapi, routes};
+pub use operations::{openapi, query_routes, routes};
 pub use overview::{Panel, overview_panels};
 pub use policies::no_policy;

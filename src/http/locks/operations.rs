@@ -7,13 +7,13 @@ use super::{actions, diagnostics, history, policies, state};
 use crate::route::Route;
 
 pub fn routes<S: LockServer>() -> Vec<Route<S>> {
-    let files = [
-        state::routes(),
-        history::routes(),
-        diagnostics::routes(),
-        policies::routes(),
-        actions::routes(),
-    ];
+    let files = [query_routes(), policies::routes(), actions::routes()];
+    files.into_iter().flatten().collect()
+}
+
+/// The routes that only run queries. Each query states which right its caller needs.
+pub fn query_routes<S: LockServer>() -> Vec<Route<S>> {
+    let files = [state::routes(), history::routes(), diagnostics::routes()];
     files.into_iter().flatten().collect()
 }
 

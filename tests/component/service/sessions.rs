@@ -431,6 +431,9 @@ async fn waiters_tries_and_reads_do_not_wait_until_the_sweep_reaches_their_lock(
         matches!(&reply, Some(Reply::Lock(lock)) if lock.holders.is_empty()),
         "{reply:?}"
     );
+    let path = format!("/v1/locks/{}?consistency=linearizable", name(LOCKS - 3));
+    let (status, lock) = cluster.get(1, &path).await.expect("the node runs");
+    assert_eq!((status, lock["state"].as_str()), (200, Some("free")));
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use axum::routing::get;
 use utoipa::OpenApi;
 
 use crate::admin::authorization::AdminRequest;
-use crate::admin::consistent_read::{ALL_LOCKS, ConsistentRead};
+use crate::admin::consistent_read::{ANY_LOCK, ConsistentRead};
 use crate::admin::context::{AdminContext, AdminState};
 use sidelock_http::locks::ConsistencyParam;
 use sidelock_http::request::query::QueryParams;
@@ -39,6 +39,6 @@ async fn list_clusters(
     request: AdminRequest,
 ) -> Result<Response, Problem> {
     let consistency = QueryParams::parse(&request.uri, &["consistency"])?.consistency()?;
-    let read = ConsistentRead::begin_filtered(&request, ALL_LOCKS, consistency).await?;
+    let read = ConsistentRead::begin(&request, ANY_LOCK, consistency).await?;
     Ok(read.response(&admin.fleet_directory()?))
 }

@@ -75,7 +75,7 @@ async fn change_all_clusters(
     })
 }
 
-/// Lists also name them in their bodies, see `ConsistentRead`.
+/// Lists also name them in their bodies, see `consistent_read.rs`.
 fn name_missing_clusters(admin: &AdminContext, mut response: Response) -> Response {
     // A node that belongs to no cluster yet knows no fleet.
     let missing = admin.fleet_directory().unwrap_or_default().other_names();

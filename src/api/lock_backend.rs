@@ -12,7 +12,7 @@ use super::context::AppState;
 use super::responses::event_stream::mode_changes;
 use super::responses::mode::freshness_of;
 use super::spans::RequestTrace;
-use sidelock_http::locks::{BreakOutcome, LockBackend, LockFeeds, LockServer, ReadOutcome};
+use sidelock_http::locks::{LockBackend, LockFeeds, LockServer, ReadOutcome};
 use sidelock_http::server::ClientConnection;
 use sidelock_queries::{AnyOutput, AnyQuery};
 use sidelock_sidecar::service::{BreakAnswer, ClusterScope, ReadResult, Sidecar};
@@ -110,13 +110,9 @@ impl LockBackend for SidecarBackend {
         name: &LockName,
         reason: Arc<str>,
         force: bool,
-    ) -> Result<BreakOutcome, Problem> {
+    ) -> Result<BreakAnswer, Problem> {
         self.authorize_break(name)?;
-        Ok(match self.scope.break_lock(name, reason, force).await? {
-            BreakAnswer::NotHeld => BreakOutcome::NotHeld,
-            BreakAnswer::Freed => BreakOutcome::Freed,
-            BreakAnswer::Requested { lease_left } => BreakOutcome::Requested { lease_left },
-        })
+        Ok(self.scope.break_lock(name, reason, force).await?)
     }
 
     fn of_cluster(&self, name: &str) -> Result<Arc<dyn LockBackend>, Problem> {

@@ -13,7 +13,7 @@ use super::context::{AdminContext, ReplayContext, Server};
 use super::routing::placement::check_served;
 use crate::auth::rules::Right;
 use crate::reads::table_reader::copy_policies;
-use sidelock_http::locks::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
+use sidelock_http::locks::{LockBackend, LockServer, ReadOutcome};
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_queries::locks::GetLock;
 use sidelock_queries::{AnyOutput, AnyQuery, ListedQuery};
@@ -21,7 +21,7 @@ use sidelock_table::command::{BreakLock, Command, PolicySet};
 use sidelock_table::fleet::placement::FIRST_CLUSTER;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::reply::{BreakReply, Reply};
-use sidelock_table::views::locks::Consistency;
+use sidelock_table::views::locks::{BreakAnswer, Consistency};
 use sidelock_views::problem::{Problem, ProblemCode};
 
 /// A wait returns at once if the node has too many watchers. The next one starts this long after it.
@@ -111,7 +111,7 @@ impl LockBackend for AdminRequest {
         name: &LockName,
         reason: Arc<str>,
         force: bool,
-    ) -> Result<BreakOutcome, Problem> {
+    ) -> Result<BreakAnswer, Problem> {
         self.authorize_break(name)?;
         let node = self.node()?;
         let reader = node.confirmed_table().await?.reader().clone();
@@ -126,12 +126,12 @@ impl LockBackend for AdminRequest {
             return Ok(match node.propose(command.clone()).await? {
                 // One command breaks only so many claims.
                 Reply::Broken(BreakReply::Partial) => continue,
-                Reply::Broken(BreakReply::NotHeld) => BreakOutcome::NotHeld,
-                Reply::Broken(BreakReply::Freed) => BreakOutcome::Freed,
+                Reply::Broken(BreakReply::NotHeld) => BreakAnswer::NotHeld,
+                Reply::Broken(BreakReply::Freed) => BreakAnswer::Freed,
                 Reply::Broken(BreakReply::Requested) => {
                     let left_ms = node.table()?.reader().lease_left_ms(name);
                     let lease_left = left_ms.map(|ms| Duration::from_millis(ms.into()));
-                    BreakOutcome::Requested { lease_left }
+                    BreakAnswer::Requested { lease_left }
                 }
                 other => unreachable!("a break has the reply {other:?}"),
             });

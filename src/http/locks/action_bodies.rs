@@ -6,12 +6,11 @@ use std::sync::Arc;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::backend::BreakOutcome;
 use crate::json_object;
 use crate::json_object::{WholeNumber, parse_object};
 use sidelock_config::limits;
 use sidelock_table::id::{LockName, TOKEN_MAX, Token};
-use sidelock_table::views::locks::TokenStatus;
+use sidelock_table::views::locks::{BreakAnswer, TokenStatus};
 use sidelock_views::locks::requested_break_text;
 use sidelock_views::problem::Problem;
 
@@ -114,21 +113,21 @@ pub(crate) struct BreakResultBody<'a> {
 impl<'a> BreakResultBody<'a> {
     pub(crate) fn new(
         name: &'a LockName,
-        answer: BreakOutcome,
+        answer: BreakAnswer,
         force: bool,
         mode: &'static str,
     ) -> Self {
         let (outcome, old_holder_may_still_act, detail) = match answer {
-            BreakOutcome::NotHeld => ("not-held", false, "nobody held the lock".into()),
-            BreakOutcome::Freed if force => (
+            BreakAnswer::NotHeld => ("not-held", false, "nobody held the lock".into()),
+            BreakAnswer::Freed if force => (
                 "freed",
                 true,
                 "the lock is free, but the old holder may still be working until its sidecar learns of \
                  the break or its session ends; until then, only the fencing token protects the resource"
                     .into(),
             ),
-            BreakOutcome::Freed => ("freed", false, "the lock is free".into()),
-            BreakOutcome::Requested { lease_left } => {
+            BreakAnswer::Freed => ("freed", false, "the lock is free".into()),
+            BreakAnswer::Requested { lease_left } => {
                 ("asked", true, requested_break_text(lease_left))
             }
         };

@@ -9,14 +9,14 @@ use super::action_bodies::{
     BreakRequestBody, BreakResultBody, VerifyRequestBody, VerifyResultBody, parse_break,
     parse_verify,
 };
-use super::backend::{Backend, BreakOutcome, LockServer};
+use super::backend::{Backend, LockServer};
 use super::openapi_params::LockNamePath;
 use crate::json::{ACCEPTED, OK, json_response};
 use crate::request::body::read_body;
 use crate::request::query::{QueryParams, lock_name};
 use crate::route::{ResponseFormat, Route};
 use sidelock_queries::token::VerifyToken;
-use sidelock_table::views::locks::Consistency;
+use sidelock_table::views::locks::{BreakAnswer, Consistency};
 use sidelock_views::problem::Problem;
 
 pub(super) fn routes<S: LockServer>() -> Vec<Route<S>> {
@@ -80,8 +80,8 @@ async fn break_lock(Backend(backend): Backend, request: Request) -> Result<Respo
     let answer = backend.break_lock(&name, reason, force).await?;
     let body = BreakResultBody::new(&name, answer, force, backend.mode());
     let status = match answer {
-        BreakOutcome::NotHeld | BreakOutcome::Freed => OK,
-        BreakOutcome::Requested { .. } => ACCEPTED,
+        BreakAnswer::NotHeld | BreakAnswer::Freed => OK,
+        BreakAnswer::Requested { .. } => ACCEPTED,
     };
     Ok(json_response(status, &body))
 }

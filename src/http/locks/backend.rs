@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::extract::FromRequestParts;
@@ -15,22 +14,12 @@ use sidelock_queries::{AnyOutput, AnyQuery, ListedQuery};
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::LockName;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
-use sidelock_table::views::locks::Consistency;
+use sidelock_table::views::locks::{BreakAnswer, Consistency};
 use sidelock_views::freshness::Freshness;
 use sidelock_views::problem::Problem;
 
 /// A result, and how current it is.
 pub type ReadOutcome<T> = Result<(T, Freshness), Problem>;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BreakOutcome {
-    NotHeld,
-    Freed,
-    /// The holder was asked to leave. `lease_left` is that of a durable claim.
-    Requested {
-        lease_left: Option<Duration>,
-    },
-}
 
 /// The locks as the caller of one request may see them. Every call checks the caller's current rights, and leaves out the
 /// names that the caller may not read: handlers do neither.
@@ -54,7 +43,7 @@ pub trait LockBackend: Send + Sync {
         name: &LockName,
         reason: Arc<str>,
         force: bool,
-    ) -> Result<BreakOutcome, Problem>;
+    ) -> Result<BreakAnswer, Problem>;
 
     /// The same for one cluster of a fleet.
     fn of_cluster(&self, name: &str) -> Result<Arc<dyn LockBackend>, Problem>;

@@ -16,7 +16,7 @@ mod overview;
 mod policies;
 mod state;
 
-pub use backend::{BreakOutcome, LockBackend, LockServer, ReadOutcome};
+pub use backend::{LockBackend, LockServer, ReadOutcome};
 pub use lock_feeds::LockFeeds;
 pub use openapi_params::ConsistencyParam;
 pub use operations::{openapi, query_routes, routes};

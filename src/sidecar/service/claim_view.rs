@@ -107,20 +107,6 @@ pub enum ReleaseAnswer {
     Accepted,
 }
 
-/// For `break`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BreakAnswer {
-    /// Nobody held the lock.
-    NotHeld,
-    /// The lock is free. With `force`, the old holder may still be working.
-    Freed,
-    /// The holder's sidecar has received the request to end the claim.
-    Requested {
-        /// What is left of the lease of a durable claim that holds the lock. Its renewals are refused.
-        lease_left: Option<Duration>,
-    },
-}
-
 /// An event of a claim's stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimEvent {

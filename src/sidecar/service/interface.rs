@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::claim_request::{Binding, ClaimRequest, TraceContext};
-use super::claim_view::{BreakAnswer, ClaimAnswer, ClaimEvent, ClaimView, ReleaseAnswer};
+use super::claim_view::{ClaimAnswer, ClaimEvent, ClaimView, ReleaseAnswer};
 use super::errors::{ClaimError, Unavailable};
 use super::read_result::ReadResult;
 use super::status::{DrainView, ModeStatus, ModeView, SidecarMode, StatusView};
@@ -21,8 +21,8 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::reply::VoteReply;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
-use sidelock_table::views::locks::Consistency;
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
+use sidelock_table::views::locks::{BreakAnswer, Consistency};
 
 /// The locks and the mode of one cluster, or of all clusters that a sidecar uses.
 #[async_trait]

@@ -11,8 +11,7 @@ mod status;
 
 pub use claim_request::{Binding, ClaimRequest, Sampling, TraceContext};
 pub use claim_view::{
-    BreakAnswer, ClaimAnswer, ClaimEvent, ClaimEventKind, ClaimView, LeaveNotice, QueueEntry,
-    ReleaseAnswer,
+    ClaimAnswer, ClaimEvent, ClaimEventKind, ClaimView, LeaveNotice, QueueEntry, ReleaseAnswer,
 };
 pub use denial::Denial;
 pub use errors::{ClaimError, LockContention, PolicyNote, Unavailable};
@@ -28,5 +27,5 @@ pub use crate::outage::{Outage, OutageKind};
 pub use sidelock_queries::Page;
 pub use sidelock_table::views::contention::{ContentionView, TimeWindow};
 pub use sidelock_table::views::locks::{
-    Consistency, HolderView, LockStateFilter, LockView, TokenStatus, WaiterView,
+    BreakAnswer, Consistency, HolderView, LockStateFilter, LockView, TokenStatus, WaiterView,
 };

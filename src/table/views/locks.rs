@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::name_filter::NameFilter;
 use crate::claim::{ClaimInfo, Mode};
@@ -157,6 +158,20 @@ pub struct TokenStatus {
     pub is_held: bool,
     /// The newest token of this lock. `None` if the lock is forgotten.
     pub newest_token: Option<Token>,
+}
+
+/// The state of a lock after a break.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BreakAnswer {
+    /// Nobody held the lock.
+    NotHeld,
+    /// The lock is free. With `force`, the old holder may still be working.
+    Freed,
+    /// The holder's sidecar has received the request to end the claim.
+    Requested {
+        /// What is left of the lease of a durable claim that holds the lock. Its renewals are refused.
+        lease_left: Option<Duration>,
+    },
 }
 
 /// Where records come from.

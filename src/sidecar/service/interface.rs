@@ -21,8 +21,8 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::reply::VoteReply;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
-use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_table::views::locks::{BreakAnswer, Consistency};
+use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 
 /// The locks and the mode of one cluster, or of all clusters that a sidecar uses.
 #[async_trait]

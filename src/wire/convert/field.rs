@@ -25,7 +25,7 @@ pub trait Field<Wire>: Sized {
 #[macro_export]
 macro_rules! fields {
     ($($type:ty as $wire:ty: |$value:pat_param| $encode:expr, |$field:pat_param, $raw:pat_param| $decode:expr;)+) => {$(
-        impl $crate::convert::Field<$wire> for $type {
+        impl $crate::convert::field::Field<$wire> for $type {
             #[inline]
             fn encode(&self) -> $wire {
                 let $value = self;

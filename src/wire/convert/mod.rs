@@ -15,7 +15,7 @@ pub mod disk;
 pub mod durable;
 pub mod error;
 mod event;
-mod field;
+pub mod field;
 pub mod fleet;
 mod macros;
 pub mod policy;

@@ -180,7 +180,7 @@ impl Leader {
         // No request of the entry waits for the sweep to reach its locks.
         let freeing = self.free_locks(now, table, proposals.requested_locks());
         let deadlock = proposals.next_deadlock(table, log_index);
-        match proposals.seal(deadlock, self.hints(now, table), freeing) {
+        match proposals.seal(table, deadlock, self.hints(now, table), freeing) {
             Some(entry) => NextEntry::Propose(entry),
             None => NextEntry::Wait(self.sweeper.next_step_at()),
         }

@@ -137,6 +137,8 @@ mutants! {
     ShorterTtlForgotten by "quorum 1",
     /// Until an upgrade is finalized, the release of one team ends another team's claim with the same id.
     ReleaseCrossesTeams by "quorum 4",
+    /// A queued release ends whichever claim has its id by then.
+    ReleaseFollowsId by "service a_queued_release_does_not_end_the_next_claim_with_its_id",
     // Lists.
     /// Unused delegations that slide into a page are listed as held.
     UnusedDelegationListed by "quorum 2",

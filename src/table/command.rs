@@ -245,6 +245,8 @@ pub struct DurableRelease {
     /// The app states that it has done no work under the claim. The claim then ends without its minimum hold, also after
     /// renewals. Ignored without [`crate::version::Feature::UnusedReleases`].
     pub is_unused: bool,
+    /// The claim whose rights the leader has checked. Set only while the command is queued there, and not part of the log.
+    pub checked_claim: Option<ClaimRef>,
 }
 
 /// The changes of a Redis client; see [`crate::durable::transaction`].

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::checked_releases;
 use super::entry_limit::EntryLimit;
 use super::proposal_queue::{EntryContents, ProposalQueue, ReplyReceiver, SidecarKey};
 use sidelock_mutants::{self as mutants, Mutant};
@@ -229,6 +230,7 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
     /// Puts the arguments, in their order, before the collected commands. `None` if there is nothing to propose.
     pub(crate) fn seal(
         &mut self,
+        table: &Table,
         deadlock: Option<Command>,
         hints: Option<Command>,
         freeing: Vec<Command>,
@@ -239,6 +241,7 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         if deadlock.is_none() && entry.commands.is_empty() {
             return None;
         }
+        checked_releases::guard(&mut entry, table);
         for command in freeing.into_iter().chain(hints).chain(deadlock) {
             self.queue.insert_early(&mut entry, command, R::default());
         }

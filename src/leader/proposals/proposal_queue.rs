@@ -198,12 +198,9 @@ impl<R: ReplyReceiver> ProposalQueue<R> {
                 .rposition(is_renewal)
                 .map_or(0, |it| it + 1);
         }
-        let receivers = entry.commands[..at].iter().map(|it| match it {
-            Command::Renew(renewals) => renewals.len(),
-            Command::RenewLeases(renewals) => renewals.len(),
-            _ => 1,
-        });
-        entry.receivers.insert(receivers.sum(), receiver);
+        entry
+            .receivers
+            .insert(entry.first_receiver_of(at), receiver);
         entry.commands.insert(at, command);
     }
 
@@ -361,6 +358,24 @@ impl<R> Default for EntryContents<R> {
     }
 }
 
+impl<R> EntryContents<R> {
+    /// Moves a command with one receiver to an earlier place.
+    pub(super) fn move_forward(&mut self, from: usize, to: usize) {
+        let receivers = self.first_receiver_of(to)..=self.first_receiver_of(from);
+        self.receivers[receivers].rotate_right(1);
+        self.commands[to..=from].rotate_right(1);
+    }
+
+    fn first_receiver_of(&self, command: usize) -> usize {
+        let counts = self.commands[..command].iter().map(|it| match it {
+            Command::Renew(renewals) => renewals.len(),
+            Command::RenewLeases(renewals) => renewals.len(),
+            _ => 1,
+        });
+        counts.sum()
+    }
+}
+
 impl<R: ReplyReceiver> EntryContents<R> {
     /// Whether the entry is small enough to wait for further commands.
     pub fn is_under_half(&self, room: usize) -> bool {
@@ -443,9 +458,16 @@ fn renews_key(command: &Command) -> bool {
 
 /// The durable claims that a command takes, or that it releases outside of a transaction.
 fn durable_ids(command: &Command) -> impl Iterator<Item = &ClaimId> {
+    let released = match command {
+        Command::ReleaseDurable(release) => Some(&release.id),
+        _ => None,
+    };
+    taken_ids(command).chain(released)
+}
+
+pub(super) fn taken_ids(command: &Command) -> impl Iterator<Item = &ClaimId> {
     let (single, transaction) = match command {
         Command::Take(take) => (Some(take.id()), None),
-        Command::ReleaseDurable(release) => (Some(&release.id), None),
         Command::Transact(transaction) => (None, Some(transaction)),
         _ => (None, None),
     };

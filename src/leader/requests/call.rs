@@ -68,11 +68,11 @@ pub(super) enum Stage {
     Polling(ClaimPoll),
     Taking,
     Renewing(ProposedRenewal),
-    /// The log shows whether a claim with the id of this release exists.
-    Probing(DurableRelease),
+    /// If the reply shows another claim than the checked one, the release had no effect, and is checked again.
+    Releasing(DurableRelease),
     /// A give-back whose claim was not in the table.
     GivingBack,
-    /// A release or a vote, whose reply is that of the table.
+    /// A give-back or a vote, whose reply is that of the table.
     Proposed,
     /// The transaction follows these commands, one after the other.
     FreeingKeys(Box<Transaction>, VecDeque<Command>),

@@ -6,6 +6,7 @@ use super::call::{ClaimPoll, Progress, Stage, Step};
 use super::planner::{Checked, Planner};
 use super::rights;
 use super::wait::{Wait, WaitEnd, Watched};
+use crate::proposals::checked_releases::UNUSED_ATTEMPT;
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::{Command, ConsentVote, DurableRelease, Take};
@@ -17,8 +18,6 @@ use sidelock_wire::v1::QueryError;
 
 /// A long poll behind other waiters first waits this long. On a hot lock, a commit then saves it a round of heartbeats.
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
-/// A give-back of this attempt ends nothing, because sidecars draw all 64 bits of an attempt at random.
-const UNUSED_ATTEMPT: u64 = u64::MAX;
 
 impl Planner<'_> {
     pub(super) fn take(&mut self, request: &Take) -> Checked<Step> {
@@ -96,17 +95,18 @@ impl Planner<'_> {
             return self.give_back_unseen(release);
         }
         let id = self.find_claim(&release.id)?;
-        let is_checked = self.table.durable_locks(&id).is_some()
-            || mutants::is_active(Mutant::ReleaseCrossesTeams);
+        let checked_claim = self.table.last_claim_with(&id);
         release.team = id.team;
-        if is_checked {
+        // The attempt of a give-back names its claim.
+        if release.attempt.is_some() || mutants::is_active(Mutant::ReleaseCrossesTeams) {
             return self.propose(Command::ReleaseDurable(release), Stage::Proposed);
         }
-        let probe = DurableRelease {
-            attempt: Some(UNUSED_ATTEMPT),
+        release.checked_claim = checked_claim;
+        let proposed = DurableRelease {
+            attempt: checked_claim.is_none().then_some(UNUSED_ATTEMPT),
             ..release.clone()
         };
-        self.propose(Command::ReleaseDurable(probe), Stage::Probing(release))
+        self.propose(Command::ReleaseDurable(proposed), Stage::Releasing(release))
     }
 
     fn attempt_of(&self, id: &ClaimId) -> Option<u64> {

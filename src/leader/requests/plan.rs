@@ -58,9 +58,11 @@ impl Planner<'_> {
             (Stage::Renewing(renewal), Applied(Reply::LeasesRenewed(mut renewed), queued)) => {
                 Step::Reply(self.finish_renewal(renewal, renewed.pop().flatten(), queued))
             }
-            (Stage::Probing(release), Applied(Reply::Durable(reply), _)) => match *reply {
-                DurableReply::Found(_) => self.release(release.clone())?,
-                unknown => Step::Reply(unknown),
+            (Stage::Releasing(release), Applied(Reply::Durable(reply), _)) => match *reply {
+                DurableReply::Found(view) if Some(view.claim.claim) != release.checked_claim => {
+                    self.release(release.clone())?
+                }
+                reply => Step::Reply(reply),
             },
             (Stage::GivingBack, Applied(Reply::Durable(reply), _)) => self.finish_give_back(*reply),
             (Stage::Proposed, Applied(Reply::Durable(reply), _)) => Step::Reply(*reply),

@@ -62,10 +62,7 @@ impl Claims {
         (ttl, value): (Option<Duration>, Option<Arc<str>>),
         report: Option<&DurableView>,
     ) {
-        let is_known = |report: &DurableView| {
-            ttl.is_none_or(|ttl| millis_u32(ttl) == report.ttl_ms)
-                && (value.is_none() || value == report.value)
-        };
+        let is_known = |report| shows_terms(report, ttl, &value);
         let is_unsent = (ttl.is_some() || value.is_some()) && !report.is_some_and(is_known);
         self.change_lease(key, |lease| lease.has_unsent_terms |= is_unsent);
         self.change(key, |claim| {
@@ -233,4 +230,10 @@ fn holder_event(report: &DurableView, after: u64) -> ClaimEventKind {
         _ if report.grant_stage() == GrantStage::Confirmed => ClaimEventKind::Granted,
         _ => ClaimEventKind::Renewed,
     }
+}
+
+/// Whether the cluster has recorded what a renewal asks for.
+pub fn shows_terms(report: &DurableView, ttl: Option<Duration>, value: &Option<Arc<str>>) -> bool {
+    ttl.is_none_or(|ttl| millis_u32(ttl) == report.ttl_ms)
+        && (value.is_none() || *value == report.value)
 }

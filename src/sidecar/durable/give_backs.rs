@@ -70,6 +70,7 @@ impl GiveBacks {
             attempt: Some(attempt),
             cause,
             is_unused,
+            checked_claim: None,
         };
         self.pending.insert(id.clone(), release);
         self.send_at(now, id.clone());

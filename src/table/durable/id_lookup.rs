@@ -1,7 +1,7 @@
 //! Finds the durable claim that a team means by an id. From table version 4 on, ids that two teams choose never meet.
 
 use crate::command::{DurableRelease, Take};
-use crate::id::ClaimId;
+use crate::id::{ClaimId, ClaimRef};
 use crate::state::lock_table::Table;
 use crate::team::{Team, TeamClaimId};
 use crate::version::Feature;
@@ -36,7 +36,7 @@ impl Table {
         self.own_id(&self.team_of(take.session), take.id())
     }
 
-    pub(crate) fn released_id(&self, release: &DurableRelease) -> TeamClaimId {
+    pub fn released_id(&self, release: &DurableRelease) -> TeamClaimId {
         if mutants::is_active(Mutant::ReleaseCrossesTeams) && !self.has(Feature::Teams) {
             return TeamClaimId::without_team(&release.id);
         }
@@ -60,8 +60,14 @@ impl Table {
         }
     }
 
+    /// The claim that has this id, live or ended.
+    pub fn last_claim_with(&self, id: &TeamClaimId) -> Option<ClaimRef> {
+        let ended = || Some(self.ended_ids.get(id)?.claim.claim);
+        self.durable_claim(id).or_else(ended)
+    }
+
     fn knows_id(&self, id: &TeamClaimId) -> bool {
-        self.durable_claim(id).is_some() || self.ended_ids.get(id).is_some()
+        self.last_claim_with(id).is_some()
     }
 
     /// The teams with live claims come first. A team can occur twice.

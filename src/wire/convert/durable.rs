@@ -109,7 +109,7 @@ fn check_times(take: &v1::TakeDurable) -> ConvertResult<()> {
     Ok(())
 }
 
-convert_struct!(DurableRelease <=> v1::ReleaseDurable { id, team, attempt, cause, is_unused: unused });
+convert_struct!(DurableRelease <=> v1::ReleaseDurable { id, team, attempt, cause, is_unused: unused; unsent checked_claim });
 
 convert_wrapper!(DurableReply <=> v1::DurableReply.reply, else Missing);
 

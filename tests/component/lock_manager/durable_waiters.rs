@@ -141,3 +141,31 @@ fn a_waiter_ends_if_its_id_belongs_to_somebody_else_by_now() {
         "{result:?}"
     );
 }
+
+#[test]
+fn a_renewal_that_crosses_the_grant_is_repeated_if_the_cluster_has_dropped_it() {
+    for shares_entry_with_grant in [false, true] {
+        let mut bench = Bench::open();
+        let waiter = enqueue(&mut bench, queueing("a", 60_000));
+        let value = Some("new".into());
+        let Completion::Pending(renewer) =
+            bench.step(|manager, now| manager.renew_by_id(now, &id(ID), None, value))
+        else {
+            panic!("the cluster renews durable claims");
+        };
+        let (call, renewal) = sent(&mut bench);
+        respond(
+            &mut bench,
+            waiter.poll,
+            Ok(DurableReply::Found(waiter.unconfirmed.clone())),
+        );
+        assert_eq!(sent(&mut bench).1, confirmation(0, None));
+        let report = match shares_entry_with_grant {
+            true => waiter.unconfirmed,
+            false => waiter.queued,
+        };
+        respond(&mut bench, call, Ok(DurableReply::Found(report)));
+        assert!(bench.response_to(renewer).is_none());
+        assert_eq!(sent(&mut bench).1, renewal);
+    }
+}

@@ -72,6 +72,7 @@ fn each_way_out_of_a_deadlock_saves_its_victim() {
                 attempt: None,
                 cause: EndCause::Released,
                 is_unused: false,
+                checked_claim: None,
             }));
         }),
         ("more permits", |ring| {

@@ -73,6 +73,7 @@ impl TestTable {
             attempt,
             cause: EndCause::Released,
             is_unused: false,
+            checked_claim: None,
         }))
     }
 
@@ -503,6 +504,7 @@ fn an_unused_claim_ends_without_its_minimum_hold_from_table_version_3_on() {
                 attempt,
                 cause: EndCause::Released,
                 is_unused: true,
+                checked_claim: None,
             }));
         };
         for (claim_id, lock) in [(ID, "a"), ("worked", "b")] {

@@ -56,6 +56,7 @@ impl TestTable {
             attempt: None,
             cause: EndCause::Released,
             is_unused: false,
+            checked_claim: None,
         }))
     }
 

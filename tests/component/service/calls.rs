@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sidelock::leader::Leader;
-use sidelock::leader::proposals::next_entry::Proposal;
+use sidelock::leader::proposals::next_entry::{Proposal, Proposals};
+use sidelock::leader::proposals::proposal_queue::ReplyReceiver;
 use sidelock::leader::requests::call::{Call, Caller, Progress, Step};
 use sidelock::leader::requests::rights::ClaimRights;
+use sidelock::leader::{Leader, NextEntry};
 use sidelock::platform::clock::Instant;
 use sidelock::table::Table;
 use sidelock::table::command::{Command, DurableRelease, OpenSession};
@@ -82,10 +83,34 @@ fn release_during_take(table_version: u32, rights: MayClaim) -> (Option<QueryErr
     )
 }
 
-/// Applies `in_flight` just before the call's first proposal. Returns the call's error, and the number of claims that are left.
+#[derive(Default, PartialEq)]
+enum Receiver {
+    #[default]
+    Other,
+    Call,
+}
+
+impl ReplyReceiver for Receiver {
+    fn is_waiting(&self) -> bool {
+        true
+    }
+}
+
 fn release_behind(
     table: &mut Table,
+    in_flight: Vec<Command>,
+    caller: &Caller,
+    release: DurableRelease,
+) -> (Option<QueryError>, usize) {
+    release_in_queue(table, in_flight, Vec::new(), caller, release)
+}
+
+/// Applies `in_flight` just before the call's first proposal, whose entry also gets `queued`. Returns the call's error, and the
+/// number of claims that are left.
+fn release_in_queue(
+    table: &mut Table,
     mut in_flight: Vec<Command>,
+    mut queued: Vec<Command>,
     caller: &Caller,
     release: DurableRelease,
 ) -> (Option<QueryError>, usize) {
@@ -99,7 +124,31 @@ fn release_behind(
                 for earlier in in_flight.drain(..) {
                     table.apply(index, &earlier);
                 }
-                Progress::Applied(table.apply(index, &command).0, Duration::ZERO)
+                let mut proposals = Proposals::default();
+                let others = queued.drain(..).map(|it| (it, Receiver::Other));
+                for (command, receiver) in others.chain([(command, Receiver::Call)]) {
+                    assert!(
+                        proposals
+                            .push(None, Proposal::Command(command), receiver)
+                            .is_ok()
+                    );
+                }
+                let next = leader.next_entry(now, (table, index), &mut proposals, &|_, _| vec![]);
+                let NextEntry::Propose(entry) = next else {
+                    panic!("a release does not wait");
+                };
+                let mut replies: Vec<_> = entry
+                    .commands
+                    .iter()
+                    .map(|it| table.apply(index, it).0)
+                    .collect();
+                let own = entry
+                    .receivers
+                    .iter()
+                    .position(|it| *it == Receiver::Call)
+                    .expect("it is proposed");
+                assert!(matches!(entry.commands[own], Command::ReleaseDurable(_)));
+                Progress::Applied(replies.remove(own), Duration::ZERO)
             }
             Step::Reply(_) => return (None, table.durable_claims().count()),
             Step::Fail(error) => return (Some(error), table.durable_claims().count()),
@@ -115,6 +164,42 @@ fn a_release_needs_the_rights_to_a_claim_that_is_still_being_committed() {
         let denied = (Some(QueryError::Forbidden), 1);
         assert_eq!(release_during_take(version, MayClaim("other/")), denied);
         assert_eq!(release_during_take(version, MayClaim("")), (None, 0));
+    }
+}
+
+#[test]
+fn a_queued_release_does_not_end_the_next_claim_with_its_id() {
+    for version in 3..=NEWEST {
+        // How many of the other commands are in an earlier entry than the release.
+        for earlier in 0..=2 {
+            let (mut table, session) = table_with_session(version);
+            let [ours, theirs] = [(1, "shop/a"), (2, "bank/a")].map(|(attempt, lock)| {
+                let mut take = take("nightly");
+                (take.session, take.attempt) = (session, attempt);
+                take.acquire.locks[0].name = LockName::parse(lock).unwrap();
+                Command::Take(take)
+            });
+            table.apply(5, &ours);
+            let give_back = Command::ReleaseDurable(DurableRelease {
+                attempt: Some(1),
+                ..release("nightly")
+            });
+            let mut in_flight = vec![give_back, theirs];
+            let queued = in_flight.split_off(earlier);
+            let shop = caller(None, MayClaim("shop/"));
+            let outcome =
+                release_in_queue(&mut table, in_flight, queued, &shop, release("nightly"));
+            let was_granted = table.lock(&LockName::parse("bank/a").unwrap()).is_some();
+            let expected = match earlier {
+                2 => ((Some(QueryError::Forbidden), 1), true),
+                _ => ((None, 0), false),
+            };
+            assert_eq!(
+                (outcome, was_granted),
+                expected,
+                "version {version}, {earlier} earlier"
+            );
+        }
     }
 }
 

@@ -169,6 +169,7 @@ pub fn release(name: &str) -> DurableRelease {
         attempt: None,
         cause: EndCause::Released,
         is_unused: false,
+        checked_claim: None,
     }
 }
 

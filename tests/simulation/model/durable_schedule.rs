@@ -191,6 +191,7 @@ fn release(model: &ReferenceModel, random: &mut RandomNumbers) -> DurableRelease
         attempt: random.percent(40).then_some(attempt),
         cause: causes[usize::try_from(random.below(3)).unwrap_or(0)],
         is_unused: random.percent(25),
+        checked_claim: None,
     }
 }
 

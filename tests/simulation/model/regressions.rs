@@ -148,6 +148,7 @@ impl DurableTest {
             attempt: None,
             cause: EndCause::Released,
             is_unused: false,
+            checked_claim: None,
         };
         self.0.run.step(&Command::ReleaseDurable(release));
     }

@@ -399,6 +399,7 @@ fn release_durable() -> LargestCommand {
         attempt: None,
         cause: EndCause::Released,
         is_unused: false,
+        checked_claim: None,
     };
     LargestCommand::new(test, Command::ReleaseDurable(release))
 }

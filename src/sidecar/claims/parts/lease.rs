@@ -36,6 +36,8 @@ pub struct ClusterLease {
     /// Whether the cluster may lack the `ttl_ms` or the value with which the app has renewed the waiting claim. The confirmation
     /// of the grant then carries them.
     pub has_unsent_terms: bool,
+    /// The attempt whose grant this sidecar has begun to confirm. Further terms come too late for that confirmation.
+    pub confirmed_attempt: Option<u64>,
     /// While the claim awaits consent: how many validators must agree, and who has agreed.
     pub consents: Option<(u32, Vec<Arc<str>>)>,
     /// Why renewals are refused.

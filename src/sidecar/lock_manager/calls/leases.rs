@@ -216,7 +216,10 @@ impl Step<'_> {
 
     /// Starts the lease of a grant anew, so that this sidecar knows a safe time. The claim can still be given back afterwards.
     fn send_confirmation(&mut self, key: ClaimKey) {
-        let has_terms = |lease: &mut ClusterLease| std::mem::take(&mut lease.has_unsent_terms);
+        let has_terms = |lease: &mut ClusterLease| {
+            lease.confirmed_attempt = lease.attempt;
+            std::mem::take(&mut lease.has_unsent_terms)
+        };
         let has_terms = self.claims.change_lease(key, has_terms) == Some(true);
         let Some(claim) = self.claims.get(key) else {
             return;

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use crate::claims::claim::Claim;
 use crate::claims::endings::{Ending, state_after};
-use crate::claims::reports::{is_cancelled, is_unconfirmed, reported_claim, reported_event};
+use crate::claims::reports::{
+    is_cancelled, is_unconfirmed, reported_claim, reported_event, shows_terms,
+};
 use crate::durable::calls::{Access, CallPurpose, CallResult, LONG_POLL, get_request};
 use crate::ids::{CallerId, ClaimKey};
 use crate::lock_manager::responses::{CallerResponse, Completion, ReleaseResult, ViewResult};
@@ -81,6 +83,7 @@ impl Step<'_> {
             attempt: None,
             cause: EndCause::Released,
             is_unused,
+            checked_claim: None,
         };
         self.start_access(id, Access::Release(key), DurableRequest::Release(release))
     }
@@ -122,7 +125,8 @@ impl Step<'_> {
         access: Access,
         result: CallResult,
     ) {
-        if let Some(request) = follow_up(id, &access, &result) {
+        let repeated = || self.crossed_renewal(id, &access, report_in(&result)?);
+        if let Some(request) = follow_up(id, &access, &result).or_else(repeated) {
             return self.call_cluster(caller, request, CallPurpose::Access(id.clone(), access));
         }
         let key = self.claims.find(self.now, id);
@@ -177,6 +181,28 @@ impl Step<'_> {
             })),
         };
         self.responses.respond(caller, response);
+    }
+
+    /// Below table version 5, the cluster drops the terms of a waiter. If their renewal has crossed the grant, it is sent again.
+    fn crossed_renewal(
+        &self,
+        id: &ClaimId,
+        access: &Access,
+        report: &DurableView,
+    ) -> Option<DurableRequest> {
+        let Access::Renew { ttl, value } = access else {
+            return None;
+        };
+        let has_met_waiter = match report.stage {
+            DurableStage::Waiting { .. } | DurableStage::AwaitingConsent { .. } => true,
+            // The report shows the end of the renewal's entry.
+            DurableStage::Holding { ending, .. } => ending.is_none() && is_unconfirmed(report),
+            DurableStage::Ended { .. } => false,
+        };
+        let (_, lease) = self.claims.live_lease(self.claims.key_of(id)?)?;
+        let has_crossed = has_met_waiter && lease.confirmed_attempt == Some(report.attempt);
+        (has_crossed && !shows_terms(report, *ttl, value))
+            .then(|| renewal_request(id, *ttl, value.clone()))
     }
 
     /// The report of the cluster, with what only this sidecar knows.

@@ -1,0 +1,37 @@
+//! Makes sure that a release ends only the claim whose rights the leader has checked: rule N1. The command names an id, which
+//! can pass to another claim while the command is queued. This needs no new rule in the table, so it works at every table version.
+
+use std::collections::BTreeSet;
+
+use super::proposal_queue::{EntryContents, taken_ids};
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::Table;
+use sidelock_table::command::Command;
+
+/// A give-back of this attempt ends nothing, because sidecars draw all 64 bits of an attempt at random.
+pub(crate) const UNUSED_ATTEMPT: u64 = u64::MAX;
+
+/// `table` has applied all earlier entries. If the id has passed on there, the release only reads the new claim. Otherwise the
+/// release goes before the entry's requests for that id.
+pub(super) fn guard<R>(entry: &mut EntryContents<R>, table: &Table) {
+    let mut taken = BTreeSet::new();
+    for at in 0..entry.commands.len() {
+        taken.extend(taken_ids(&entry.commands[at]).cloned());
+        let (earlier, rest) = entry.commands.split_at_mut(at);
+        let Command::ReleaseDurable(release) = &mut rest[0] else {
+            continue;
+        };
+        let checked = release.checked_claim.take();
+        if checked.is_none() || mutants::is_active(Mutant::ReleaseFollowsId) {
+            continue;
+        }
+        let takes_id = |command: &Command| taken_ids(command).any(|id| *id == release.id);
+        if table.last_claim_with(&table.released_id(release)) != checked {
+            release.attempt = Some(UNUSED_ATTEMPT);
+        } else if taken.contains(&release.id)
+            && let Some(first) = earlier.iter().position(takes_id)
+        {
+            entry.move_forward(at, first);
+        }
+    }
+}

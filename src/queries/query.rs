@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::name_prefix::NamePrefix;
 use sidelock_table::Table;
-use sidelock_table::id::{LockName, Revision};
+use sidelock_table::id::{LockName, Revision, SessionId};
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{
     Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, PAGE_MAX,
@@ -153,6 +153,11 @@ pub trait QuerySource {
     fn attempts_after(&self, query: &HistoryQuery) -> HistoryPage;
 
     fn contention(&self, window: TimeWindow, limit: usize, visible: &NameFilter) -> ContentionView;
+
+    /// Only a leader knows the version, while the sidecar is connected to it.
+    fn sidecar_version(&self, _session: SessionId) -> Option<String> {
+        None
+    }
 }
 
 impl dyn QuerySource + '_ {

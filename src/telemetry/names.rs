@@ -120,6 +120,7 @@ pub const METRICS: &[Metric] = &[
     metric(Core, "sidelock_table_history_bytes", Gauge, &[], "Estimated memory of the history"),
     metric(Core, "sidelock_table_ended_id_bytes", Gauge, &[], "Estimated memory of the ids of ended durable claims"),
     metric(Core, "sidelock_sessions", Gauge, &[], "Sessions of sidecars"),
+    metric(Core, "sidelock_sidecars", Gauge, &["version"], "Connected sidecars with a session, by their version. Those that report none count as `before-0.5.0`, and all but the 16 most common versions as `other`; only on the leader"),
     metric(Core, "sidelock_sessions_expired", Counter, &[], "Sessions that ended because their sidecar did not renew them; only on the leader"),
     metric(Core, "sidelock_recall_oldest_seconds", Gauge, &[], "Age of the oldest recall without an answer, 0 if there is none; only on the leader"),
     metric(Core, "sidelock_deadlocks", Counter, &[], "Deadlocks found and resolved; only on the leader"),

@@ -25,6 +25,11 @@ pub struct SessionBody<'a> {
     waiting: u32,
     /// The number of those claims that are delegations.
     delegations: u32,
+    /// The sidecar's version, `before-0.5.0` if it reports none, or `other` if it is not a version number. Only the leader
+    /// knows it, while the sidecar is connected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    sidecar_version: Option<&'a str>,
 }
 
 impl<'a> From<&'a SessionSummary> for SessionBody<'a> {
@@ -36,6 +41,7 @@ impl<'a> From<&'a SessionSummary> for SessionBody<'a> {
             claims: summary.claims,
             waiting: summary.waiting,
             delegations: summary.delegations,
+            sidecar_version: summary.sidecar_version.as_deref(),
         }
     }
 }

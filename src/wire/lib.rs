@@ -26,6 +26,8 @@ pub const SESSION_KEY_HEADER: &str = "sidelock-session-key";
 pub const NAME_PREFIX_HEADER: &str = "sidelock-name-prefix-bin";
 /// The header of a stream with the `fleet_digest` that the sidecar has received last from this cluster, in hexadecimal.
 pub const FLEET_DIGEST_HEADER: &str = "sidelock-fleet-digest";
+/// The header of a stream with the version of its sender, from 0.5.0 on.
+pub const VERSION_HEADER: &str = "sidelock-version";
 
 /// The Raft group that messages and stored keys name. A cluster has only one, but the number stays in both formats, so that
 /// data and nodes of earlier versions remain usable.

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use super::clock_rate::ClockRate;
 use super::disk_gauges::DiskGauges;
 use crate::auth::access::AccessControl;
+use crate::entries::sidecar_version::count_by_label;
 use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::replica::replicated_table::{CurrentTable, ReplicatedTable};
@@ -108,6 +109,7 @@ impl MetricsCollector {
             let progress = LogProgress::of(table.group());
             collect_group(table.group(), progress, &mut stats);
             collect_table(&table, &mut stats);
+            stats.sidecars = count_by_label(table.dispatcher().streams().sidecar_versions());
             collect_replica_lag(table.group(), progress.last_index, &mut stats);
             self.metrics.set_stalls(table.stall_count());
             self.metrics.set_handovers(table.group().handover_count());

@@ -5,5 +5,6 @@ pub mod fleet_map;
 pub mod policy_feed;
 mod proposed_entry;
 pub mod proposer;
+pub mod sidecar_version;
 pub(crate) mod stream_outbox;
 pub(crate) mod watchers;

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::Notify;
 
+use super::sidecar_version::SidecarVersion;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{Seq, SessionId, SessionKey};
 use sidelock_table::views::session_listing::ListedSession;
@@ -38,6 +39,7 @@ pub struct StreamOutbox {
     pending: Mutex<PendingItems>,
     wake: Notify,
     is_cut_off: AtomicBool,
+    sidecar_version: SidecarVersion,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +79,13 @@ impl PendingItems {
 }
 
 impl StreamOutbox {
+    pub fn new(sidecar_version: SidecarVersion) -> Self {
+        Self {
+            sidecar_version,
+            ..Self::default()
+        }
+    }
+
     /// Whether commands of this stream may still be proposed.
     pub fn is_current(&self) -> bool {
         !self.is_cut_off.load(Ordering::Acquire)
@@ -298,6 +307,18 @@ impl SessionStreams {
         if let Some(session) = session.filter(|session| is_same(current.by_session.get(session))) {
             current.by_session.remove(&session);
         }
+    }
+
+    /// `None` unless the session has a stream at this node.
+    pub fn sidecar_version(&self, session: SessionId) -> Option<SidecarVersion> {
+        Some(self.lock().by_session.get(&session)?.sidecar_version)
+    }
+
+    /// One item for each session that has a stream at this node.
+    pub fn sidecar_versions(&self) -> Vec<SidecarVersion> {
+        let current = self.lock();
+        let streams = current.by_session.values();
+        streams.map(|it| it.sidecar_version).collect()
     }
 
     /// Sends an effect as an event to the stream of its session, if there is one.

@@ -27,7 +27,7 @@ use sidelock_table::durable::lease::LeaseTimer;
 use sidelock_table::duration::millis_u32;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
-use sidelock_table::id::{LockName, Revision};
+use sidelock_table::id::{LockName, Revision, SessionId};
 use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
@@ -444,5 +444,10 @@ impl QuerySource for TableReader {
             |tracker: &mut ContentionTracker| tracker.report_of(now, window, limit, visible);
         // No entry can be applied during a report. The table's lock shows that to Raft's thread, which must not wait.
         self.read(|_| self.0.dispatcher.telemetry().with_contention(report))
+    }
+
+    fn sidecar_version(&self, session: SessionId) -> Option<String> {
+        let version = self.0.dispatcher.streams().sidecar_version(session)?;
+        Some(version.to_string())
     }
 }

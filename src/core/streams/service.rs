@@ -12,6 +12,7 @@ use super::stream_permits::{StreamPermits, stated_team};
 use crate::auth::access::AccessControl;
 use crate::auth::access_watch::AccessWatch;
 use crate::entries::fleet_map::KnownFleet;
+use crate::entries::sidecar_version::SidecarVersion;
 use crate::replica::replicated_table::CurrentTable;
 use crate::settings::eligibility::Obstacle;
 use crate::settings::known::KnownSettings;
@@ -89,6 +90,7 @@ impl Cluster for SessionService {
             node_region: Arc::clone(&self.region),
             permit: Some(Arc::new(permit)),
             team,
+            version: SidecarVersion::of_headers(headers),
             known_addresses: Some(self.known_addresses.clone()),
             known_fleet: KnownFleet::of_headers(headers),
         };

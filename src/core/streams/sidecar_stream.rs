@@ -24,6 +24,7 @@ use crate::auth::redact;
 use crate::auth::rules::Right;
 use crate::entries::fleet_map::KnownFleet;
 use crate::entries::proposer::{RequestFailure, RequestOrigin};
+use crate::entries::sidecar_version::SidecarVersion;
 use crate::entries::stream_outbox::{StreamEnd, StreamOutbox};
 use crate::raft::history::ROLLBACK_ADVICE;
 use crate::raft::leadership::{Leadership, MemberList, Slowness};
@@ -69,6 +70,7 @@ pub struct ConnectedSidecar {
     pub permit: Option<Arc<StreamPermit>>,
     /// Sidecars of earlier releases report it only when they open a session.
     pub team: Option<Team>,
+    pub version: SidecarVersion,
     /// Where this node reaches other nodes.
     pub known_addresses: Option<watch::Receiver<KnownAddresses>>,
     pub known_fleet: KnownFleet,
@@ -127,7 +129,7 @@ impl SidecarStream {
     ) -> Self {
         Self {
             incoming: incoming.boxed(),
-            outbox: Arc::default(),
+            outbox: Arc::new(StreamOutbox::new(sidecar.version)),
             policy_sender: PolicySender::new(std::mem::take(&mut sidecar.known_fleet)),
             has_sent_part: false,
             timers: StreamTimers::new(),

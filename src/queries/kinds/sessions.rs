@@ -20,7 +20,11 @@ impl Query for ListSessions {
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
-        source.read(|table| table.sessions_view(visible))
+        let mut view = source.read(|table| table.sessions_view(visible));
+        for summary in &mut view.sessions {
+            summary.sidecar_version = source.sidecar_version(summary.session).map(Into::into);
+        }
+        view
     }
 
     fn shorten(reply: &mut Self::Reply) {

@@ -26,6 +26,7 @@ use super::links::{Link, Links, PING_TIMEOUT, Traffic};
 use super::nodes::NodeDirectory;
 use super::stream_error::{StreamError, error_with_causes, find_credential_error};
 use crate::ids::StreamRef;
+use sidelock_config::releases;
 use sidelock_config::token_file::TokenFile;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::backoff::{Backoff, full_jitter};
@@ -35,7 +36,8 @@ use sidelock_tls::connector::Connector;
 use sidelock_wire::convert::policy::PolicyChangeParts;
 use sidelock_wire::v1::cluster_client::ClusterClient;
 use sidelock_wire::{
-    FLEET_DIGEST_HEADER, FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, v1,
+    FLEET_DIGEST_HEADER, FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, VERSION_HEADER,
+    v1,
 };
 
 /// A node that takes longer to accept a stream counts as unreachable.
@@ -402,13 +404,15 @@ fn learn_addresses(connector: &Connector, frame: &v1::CoreFrame) {
     }
 }
 
-/// A request with the sidecar's name prefix, and its token if it has one. With TLS, it also names the session: a node lets a
+/// A request with the sidecar's version and name prefix, and its token if it has one. With TLS, it also names the session: a node lets a
 /// sidecar continue that one even without a rule, or with an expired token.
 pub(super) async fn authorized_request<T>(
     host: &impl StreamHost,
     body: T,
 ) -> Result<Request<T>, StreamError> {
     let (options, mut request) = (host.connect_options(), Request::new(body));
+    let version = AsciiMetadataValue::from_static(releases::CURRENT);
+    request.metadata_mut().insert(VERSION_HEADER, version);
     let prefix = BinaryMetadataValue::from_bytes(options.name_prefix.as_bytes());
     request
         .metadata_mut()

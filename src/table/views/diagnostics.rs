@@ -122,6 +122,8 @@ pub struct SessionSummary {
     pub waiting: u32,
     /// Claims that are delegations.
     pub delegations: u32,
+    /// The table does not know it; the query adds it.
+    pub sidecar_version: Option<Arc<str>>,
 }
 
 /// Why a lock is in its present state.
@@ -253,6 +255,7 @@ impl Table {
                 claims: 0,
                 waiting: 0,
                 delegations: 0,
+                sidecar_version: None,
             };
             for (name, claim) in self.claims_of(id).take(remaining + 1) {
                 if remaining == 0 {

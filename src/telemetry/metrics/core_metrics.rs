@@ -19,6 +19,7 @@ pub struct CoreMetrics {
     gauges: BTreeMap<&'static str, PlainGauge>,
     claims: Family<ClaimStateLabels, IntegerGauge>,
     replica_lag: Family<NodeLabels, IntegerGauge>,
+    sidecars: Family<VersionLabels, IntegerGauge>,
     setting_differences: Family<SettingLabels, IntegerGauge>,
     operations: Family<KindLabels, Counter>,
     refusals: Family<CodeLabels, Counter>,
@@ -122,6 +123,11 @@ struct NodeLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct VersionLabels {
+    version: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct SettingLabels {
     setting: &'static str,
 }
@@ -145,6 +151,8 @@ pub struct CoreStats {
     pub claims_queued: u64,
     /// For each other node, the number of entries that it does not have yet. Only the leader knows.
     pub replica_lag: Vec<(u16, u64)>,
+    /// For each version, the number of sidecars with a session. Only the leader knows.
+    pub sidecars: Vec<(String, u64)>,
     /// For each setting that the nodes must agree on, the number of nodes with another value.
     pub setting_differences: Vec<(&'static str, u64)>,
     /// Seconds until the certificate expires, if there is one.
@@ -197,6 +205,7 @@ impl Default for CoreMetrics {
             counters,
             claims: registry.register("sidelock_core_claims", Family::default()),
             replica_lag: registry.register("sidelock_raft_replica_lag_entries", Family::default()),
+            sidecars: registry.register("sidelock_sidecars", Family::default()),
             setting_differences: registry
                 .register("sidelock_setting_differences", Family::default()),
             operations,
@@ -306,6 +315,11 @@ impl CoreMetrics {
         for &(setting, nodes) in &stats.setting_differences {
             let labels = SettingLabels { setting };
             self.setting_differences.get_or_create(&labels).set(nodes);
+        }
+        self.sidecars.clear();
+        for (version, count) in stats.sidecars.iter().cloned() {
+            let labels = VersionLabels { version };
+            self.sidecars.get_or_create(&labels).set(count);
         }
         self.replica_lag.clear();
         for (node, lag) in &stats.replica_lag {

@@ -31,6 +31,7 @@ convert_struct!(SessionSummary <=> v1::SessionSummary {
     claims,
     waiting,
     delegations,
+    sidecar_version,
 });
 
 convert_struct!(DeclaredOrder <=> v1::DeclaredOrder { before, after, is_enforced: enforced });

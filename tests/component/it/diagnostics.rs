@@ -230,6 +230,7 @@ async fn waits_and_sessions_are_shown() {
     assert_eq!(item["identity"], "test");
     assert_eq!((&item["claims"], &item["waiting"]), (&json!(2), &json!(1)));
     assert_eq!(item["delegations"], 0);
+    assert_eq!(item["sidecar_version"], env!("CARGO_PKG_VERSION"));
     assert!(
         item["session"].is_u64() && item["ttl_ms"].is_u64(),
         "{sessions}"

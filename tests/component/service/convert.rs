@@ -619,6 +619,7 @@ fn diagnostic_result() -> impl Strategy<Value = (AnyQuery, AnyOutput)> {
             claims,
             waiting,
             delegations,
+            sidecar_version: (claims > waiting).then(|| "1.2.3".into()),
         },
     );
     prop_oneof![

@@ -464,3 +464,20 @@ async fn a_leader_repeats_its_status_after_each_refusal_so_that_the_sidecar_retr
     let reply = client.answer(id).await.reply;
     assert!(matches!(reply, Some(Reply::Durable(_))), "{reply:?}");
 }
+
+#[tokio::test]
+async fn a_sidecar_that_reports_no_version_is_shown_as_old_while_it_is_connected() {
+    let cluster = cluster().await;
+    let shown = async || {
+        let (_, sessions) = cluster.get(1, "/v1/sessions").await.expect("it answers");
+        assert_eq!(sessions["items"][0]["identity"], "test-1");
+        let version = sessions["items"][0].get("sidecar_version").cloned();
+        let series = "sidelock_sidecars{version=\"before-0.5.0\"}";
+        (version, cluster.metric(1, series).await)
+    };
+    let (client, _) = Client::open(&cluster, 1, LONG_MS).await;
+    assert_eq!(shown().await, (Some("before-0.5.0".into()), Some(1.0)));
+    drop(client);
+    let is_gone = async || (shown().await == (None, None)).then_some(());
+    cluster.until("the end of the stream", is_gone).await;
+}

@@ -14,6 +14,7 @@ mod members;
 mod net;
 mod overload;
 mod restart;
+mod versions;
 
 #[test]
 fn clusters_run_the_program_of_this_build() {

@@ -21,6 +21,7 @@ struct SessionItem {
     claims: u64,
     waiting: u64,
     delegations: u64,
+    sidecar_version: Option<String>,
 }
 
 pub async fn run(args: Args) -> CommandResult {
@@ -39,5 +40,6 @@ fn session_row(item: SessionItem) -> Row {
         ("CLAIMS", item.claims.to_string()),
         ("WAITING", item.waiting.to_string()),
         ("DELEGATIONS", item.delegations.to_string()),
+        ("VERSION", item.sidecar_version.unwrap_or("-".into())),
     ]
 }

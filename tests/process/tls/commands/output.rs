@@ -51,7 +51,7 @@ async fn diagnostics_are_complete_and_fit_a_terminal() {
                 ][..],
             ),
             ("contention", &[&name, "WAITING NOW"]),
-            ("sessions", &[SHOP]),
+            ("sessions", &[SHOP, env!("CARGO_PKG_VERSION")]),
             ("lock-order", &["shop/mail", "shop/news"]),
             (
                 &why,

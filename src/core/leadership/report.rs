@@ -9,7 +9,7 @@ use sidelock_wire::v1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberReport {
-    /// False for a node of 0.2.0 or earlier, whose delays are all zero.
+    /// False for a node that has just started, whose delays are all zero.
     pub is_measured: bool,
     pub disk: Delay,
     pub is_disk_hung: bool,

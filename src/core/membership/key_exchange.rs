@@ -33,7 +33,6 @@ async fn ask(node: &LocalNode, keys: &IssuerKeys, address: &str) {
     if mutants::is_active(Mutant::PeerKeysIgnored) {
         return;
     }
-    // Nodes of earlier releases do not know this call.
     let reply = node.peer_client().issuer_keys(address, keys.request());
     if let Ok(Some(set)) = reply.await
         && let Err(error) = keys.adopt(set, address)

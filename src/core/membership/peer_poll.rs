@@ -45,7 +45,7 @@ impl PollNetwork for PeerPoll {
 }
 
 impl PeerPoll {
-    /// A release before 0.4.0 reports its state in a second call, and one before 0.3.0 nothing else.
+    /// Fallback for 0.3.0: its nodes report their state in a second call. So does a node that has not measured anything yet.
     async fn call(&self, id: u64, member: &Member, address: &str) -> Option<v1::HealthReply> {
         let reply = self.network.health(id, member).await?;
         if reply.state.is_some() {

@@ -16,7 +16,7 @@ pub enum ProbeOutcome {
 pub trait FailoverNetwork {
     fn probe(&self, id: u64, member: &Member) -> impl Future<Output = ProbeOutcome> + Send;
 
-    /// Returns `None` if the call fails, as it does at nodes of earlier releases.
+    /// Returns `None` if the call fails.
     fn confirm_leader_down(
         &self,
         id: u64,

@@ -1,5 +1,6 @@
 //! Sends Raft messages: one connection to each node, and one long stream of appends on it.
 
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -30,6 +32,7 @@ use crate::raft_codec::vote_to_proto;
 use crate::raft_types::{Member, TypeConfig, Vote, node_id_of};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
 use crate::timings::{STORE_TIMEOUT, transmission_time_max};
+use sidelock_config::releases;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::id::Revision;
 use sidelock_wire::v1;
@@ -72,6 +75,8 @@ pub struct Network {
     replica_id: ReplicaId,
     channels: PeerChannels,
     peer_addresses: PeerAddresses,
+    /// Raft ids of the members that were logged as too old.
+    too_old: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Network {
@@ -84,6 +89,7 @@ impl Network {
             replica_id,
             channels,
             peer_addresses,
+            too_old: Arc::default(),
         }
     }
 
@@ -121,14 +127,21 @@ impl Network {
         Ok(reply.into_inner())
     }
 
-    /// Returns `None` if the call fails. For a node of 0.2.0 or earlier, the reply is empty.
+    /// Returns `None` if the call fails. Nodes before 0.3.0 lack the method. Raft still works with them, so that holders
+    /// keep their locks while an operator rolls this node back.
     pub async fn health(&self, id: u64, member: &Member) -> Option<v1::HealthReply> {
         let link = self.link(id, member);
         let mut client = link.client().ok()?;
         let route = Some(link.route);
         match client.health(v1::HealthRequest { route }).await {
             Ok(reply) => Some(reply.into_inner()),
-            Err(status) => (status.code() == Code::Unimplemented).then(v1::HealthReply::default),
+            Err(status) => {
+                if status.code() == Code::Unimplemented && self.too_old.lock().insert(id) {
+                    let error = releases::too_old(&format!("node {}", member.node_id));
+                    tracing::error!(error, "cluster node is too old");
+                }
+                None
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt};
 use tokio::sync::watch;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::sidecar_stream::{ConnectedSidecar, SidecarStream};
@@ -16,9 +17,10 @@ use crate::entries::sidecar_version::SidecarVersion;
 use crate::replica::replicated_table::CurrentTable;
 use crate::settings::eligibility::Obstacle;
 use crate::settings::known::KnownSettings;
+use sidelock_config::releases;
 use sidelock_tls::address_book::KnownAddresses;
 use sidelock_wire::v1::cluster_server::{Cluster, ClusterServer};
-use sidelock_wire::{FRAME_BYTES_MAX, v1};
+use sidelock_wire::{FRAME_BYTES_MAX, VERSION_HEADER, v1};
 
 /// The gRPC service for a tonic server. Each stream takes one of the permits.
 pub fn session_server(
@@ -97,6 +99,9 @@ impl Cluster for SessionService {
         let stream = SidecarStream::new(table, sidecar, request.into_inner());
         let settings = self.settings.clone();
         let stopped = async move { settings.serving_stopped().await };
-        Ok(Response::new(stream.frames().take_until(stopped).boxed()))
+        let mut response = Response::new(stream.frames().take_until(stopped).boxed());
+        let version = AsciiMetadataValue::from_static(releases::CURRENT);
+        response.metadata_mut().insert(VERSION_HEADER, version);
+        Ok(response)
     }
 }

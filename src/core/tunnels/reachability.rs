@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use tonic::Code;
 use tonic::transport::Endpoint;
 
 use sidelock_tls::connector::Connector;
@@ -62,11 +61,8 @@ impl Reachability {
         // The first ping includes the handshake.
         for limit in [connect_timeout, ping_timeout] {
             match timeout(limit, client.ping(v1::PingRequest {})).await {
-                // Nodes of earlier releases do not know the method, but have answered.
-                Ok(Err(status)) if status.code() != Code::Unimplemented => {
-                    return Err(status.message().to_owned());
-                }
-                Ok(_) => {}
+                Ok(Err(status)) => return Err(status.message().to_owned()),
+                Ok(Ok(_)) => {}
                 Err(_elapsed) => return Err("no answer in time".to_owned()),
             }
         }

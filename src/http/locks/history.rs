@@ -126,14 +126,9 @@ async fn list_history(Backend(backend): Backend, request: Request) -> Result<Res
         return history_events_response(backend, query, since, consistency, shutdown).await;
     }
     drop(request);
-    let source = query.source;
     let wait = Duration::ZERO;
     let read = backend.read(ListHistory { query, since, wait }, consistency);
-    let (mut page, freshness) = read.await?;
-    if source == HistorySource::Attempts {
-        // A node of an earlier release answers with the records of its table.
-        page.records.retain(|view| view.record.log_index == 0);
-    }
+    let (page, freshness) = read.await?;
     let next = page.next().map(|revision| revision.to_string());
     let list = HistoryList::new(&page, next.as_deref()).without(freshness.missing_names());
     Ok(read_response(freshness, &list))

@@ -175,7 +175,7 @@ impl Planner<'_> {
     }
 }
 
-/// A lock that is still delegated counts as held. Otherwise the sidecar would claim it to find out.
+/// A lock that is still delegated counts as held. Otherwise a sidecar before 0.5.0 would claim it to find out.
 fn hide_delegations(mut reply: DurableReply) -> DurableReply {
     if let DurableReply::Keys(reply) = &mut reply {
         for holder in reply.keys.iter_mut().filter_map(|key| key.holder.as_mut()) {

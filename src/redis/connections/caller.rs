@@ -132,6 +132,6 @@ impl Caller {
 }
 
 /// The id of a claim that a Redis client makes.
-pub fn claim_id(random: u128) -> ClaimId {
+fn claim_id(random: u128) -> ClaimId {
     ClaimId::parse(&format!("redis-{random:032x}")).expect("the text is short")
 }

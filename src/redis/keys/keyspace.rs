@@ -10,7 +10,7 @@ pub use super::known_key::KnownKey;
 use super::known_key::Restriction;
 use super::used_key::{UsedKey, value_of};
 use super::value::Value;
-pub use crate::connections::caller::{Caller, OwnClaims, claim_id};
+pub use crate::connections::caller::{Caller, OwnClaims};
 use crate::lua::script_cache::sha1_hex;
 use crate::protocol::reply::Reply;
 use crate::reports::refusals::{OVERWRITE, VALUE_TOO_LARGE};

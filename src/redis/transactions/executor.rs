@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::outcome::{Sent, share_outcome, shared_outcome};
 use super::step::{Step, named_locks, run_steps};
 use crate::connections::caller::FinishedUnlocks;
-use crate::keys::keyspace::{Caller, Keyspace, KnownKey, claim_id};
+use crate::keys::keyspace::{Caller, Keyspace, KnownKey};
 use crate::keys::known_key::KnownKeys;
 use crate::keys::remembered_keys::RememberedKeys;
 use crate::libraries::redlock;
@@ -27,10 +27,7 @@ use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_platform::memory_budget::{MemoryUse, Reservation};
 use sidelock_sidecar::outage::OutageKind;
-use sidelock_sidecar::service::{
-    ClaimError, ClaimRequest, LockContention, ReleaseMode, Sidecar, TraceContext, Unavailable,
-};
-use sidelock_table::claim::{LockRequest, Mode};
+use sidelock_sidecar::service::{ClaimError, LockContention, Sidecar, TraceContext, Unavailable};
 use sidelock_table::command::{Compare, Transaction};
 use sidelock_table::durable::key_view::{KeyView, KeysReply};
 use sidelock_table::id::{LockName, Revision, SessionId};
@@ -193,8 +190,7 @@ impl Executor {
                         }) {
                             return Err(Abort::WatchedChanged);
                         }
-                        let (lock, key) = self.without_delegation(key, since).await?;
-                        known.insert(lock, key);
+                        known.insert(key.lock.clone(), KnownKey::new(key, since));
                     }
                     are_watched_current = true;
                     must_read = false;
@@ -441,54 +437,6 @@ impl Executor {
         drop(permit);
         let done = done.map_err(|error| Abort::Failed(Reply::error(error)))?;
         done.map_err(|error| Abort::Failed(Reply::error(error)))
-    }
-
-    /// A sidecar may have the lock without using it. Nodes find that out, except those of earlier releases. With them, a
-    /// claim gets the lock back from that sidecar.
-    async fn without_delegation(
-        &self,
-        key: KeyView,
-        since: Instant,
-    ) -> Result<(LockName, KnownKey), Abort> {
-        let lock = key.lock.clone();
-        let holder = key.holder.as_ref();
-        if !holder.is_some_and(|holder| holder.is_delegated) {
-            return Ok((lock, KnownKey::new(key, since)));
-        }
-        let id = claim_id(rand::random());
-        let request = ClaimRequest {
-            locks: vec![LockRequest {
-                name: lock.clone(),
-                mode: Mode::Exclusive,
-            }],
-            ttl: sidelock_config::limits::SESSION_TTL_DEFAULT,
-            is_durable: true,
-            ..ClaimRequest::default()
-        };
-        let claimed = self
-            .sidecar
-            .claim(id.clone(), request, TraceContext::default());
-        match claimed.await {
-            Ok(_) => match self.sidecar.release(&id, ReleaseMode::Sync).await {
-                Ok(_) => {
-                    let free = KeyView {
-                        version: Revision(0),
-                        holder: None,
-                        ..key
-                    };
-                    Ok((lock, KnownKey::new(free, BootClock.now())))
-                }
-                Err(error) => Err(Abort::Failed(error_reply(error))),
-            },
-            // An app uses it.
-            Err(
-                ClaimError::Held(_)
-                | ClaimError::WaitTimeout { .. }
-                | ClaimError::LockDelay { .. }
-                | ClaimError::Closed { .. },
-            ) => Ok((lock, KnownKey::new(key, BootClock.now()))),
-            Err(error) => Err(Abort::Failed(error_reply(error))),
-        }
     }
 
     /// A guess at the keys. If an earlier command has just found a holder, a try begins with a read, which waits for no disk.

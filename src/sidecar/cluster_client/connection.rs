@@ -35,6 +35,7 @@ use sidelock_table::id::SessionKey;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::convert::policy::PolicyChangeParts;
 use sidelock_wire::v1::cluster_client::ClusterClient;
+use sidelock_wire::v1::tunnel_client::TunnelClient;
 use sidelock_wire::{
     FLEET_DIGEST_HEADER, FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, VERSION_HEADER,
     v1,
@@ -123,6 +124,7 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
     let mut was_logged = false;
     let mut logged_error = None;
     let mut was_rollback_logged = false;
+    let mut was_release_logged = false;
     let mut last_raft_id = None;
     while is_still_needed(&*host, node) {
         let mut raft_id = None;
@@ -158,6 +160,10 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
             Err(error) if error.status_code() == Some(Code::DataLoss) && !was_rollback_logged => {
                 was_rollback_logged = true;
                 tracing::error!(address, %error, "cluster refuses this sidecar, which has seen changes that it lacks");
+            }
+            Err(error @ StreamError::NodeTooOld) if !was_release_logged => {
+                (was_release_logged, was_logged) = (true, true);
+                tracing::error!(address, %error, "cluster node is too old");
             }
             // Logged once for each outage and each reason.
             Err(error) if has_worked || !was_logged || credential_error != logged_error => {
@@ -264,9 +270,11 @@ pub(super) async fn run_stream<H: StreamHost>(
     let request = authorized_request(&**host, frames.take_until(ended.cancelled_owned())).await?;
     let mut client = ClusterClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
     let accepted = timeout(ACCEPT_TIMEOUT, client.session(request)).await;
-    let mut incoming = accepted
-        .map_err(|_| StreamError::AcceptTimeout)??
-        .into_inner();
+    let accepted = accepted.map_err(|_| StreamError::AcceptTimeout)??;
+    if !accepted.metadata().contains_key(VERSION_HEADER) {
+        check_release(channel.clone()).await?;
+    }
+    let mut incoming = accepted.into_inner();
     let Some(first) = incoming.message().await? else {
         return Ok(());
     };
@@ -295,6 +303,17 @@ pub(super) async fn run_stream<H: StreamHost>(
         biased;
         ended = receive_frames(host, stream, first, incoming, &link.traffic) => ended,
         ended = supervise => ended,
+    }
+}
+
+/// Fallback for 0.4.0: its nodes state no version. Those before 0.3.0 also lack the method `Ping`.
+async fn check_release(channel: Channel) -> Result<(), StreamError> {
+    let mut client = TunnelClient::new(channel);
+    match timeout(ACCEPT_TIMEOUT, client.ping(v1::PingRequest {})).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => Err(StreamError::NodeTooOld),
+        Ok(Err(status)) => Err(status.into()),
+        Err(_elapsed) => Err(StreamError::AcceptTimeout),
     }
 }
 

@@ -189,7 +189,7 @@ pub struct IncomingFrame {
     pub call_responses: Vec<CallResponse>,
     /// Replies to reads.
     pub query_responses: Vec<QueryResponse>,
-    /// All policies, from a leader of an earlier release.
+    /// Fallback for 0.3.0: its leaders send all policies.
     pub policies: Option<PolicySet>,
     /// The driver applies them, and sets `closed_locks`.
     pub policy_changes: Option<PolicyChanges>,

@@ -12,7 +12,6 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 use tonic::transport::Channel;
 
 use super::frame::StreamExpectation;
@@ -44,8 +43,6 @@ pub struct Link {
     pub address: Arc<str>,
     /// HOST:PORT of the node that carries the connection, if it is a tunnel.
     pub carrier: Option<Arc<str>>,
-    /// The node is of a release without tunnels.
-    pub lacks_tunnels: AtomicBool,
     pub traffic: Arc<Traffic>,
     is_stalled: AtomicBool,
     /// See [`Self::suspect`].
@@ -116,7 +113,6 @@ impl Link {
             raft_id,
             address,
             carrier,
-            lacks_tunnels: AtomicBool::new(false),
             traffic,
             is_suspect: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
@@ -135,13 +131,10 @@ impl Link {
         self.traffic.check_due.notify_one();
     }
 
-    /// Whether the node answers. Nodes of earlier releases answer that they do not know the method.
+    /// Whether the node answers.
     pub async fn ping(&self) -> bool {
         let mut client = TunnelClient::new(self.channel.clone());
-        match client.ping(v1::PingRequest {}).await {
-            Ok(_) => true,
-            Err(status) => status.code() == Code::Unimplemented,
-        }
+        client.ping(v1::PingRequest {}).await.is_ok()
     }
 }
 

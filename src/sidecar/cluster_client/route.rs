@@ -5,14 +5,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::stream::{self, FuturesUnordered, StreamExt};
 use rand::seq::SliceRandom;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::{ReaderStream, StreamReader};
-use tonic::Code;
 use tonic::transport::Channel;
 
 use super::connection::{StreamHost, authorized_request, endpoint};
@@ -79,11 +77,7 @@ pub fn unreached_members<H: StreamHost>(host: &H) -> Vec<Target> {
 fn list_ways<H: StreamHost>(host: &H, leader: Option<&Target>) -> Vec<(Arc<Link>, Target)> {
     let is_leader = |raft_id: u64| leader.is_some_and(|(id, _)| *id == raft_id);
     let mut carriers = host.links().direct();
-    carriers.retain(|link| {
-        !is_leader(link.raft_id)
-            && !link.is_stalled()
-            && !link.lacks_tunnels.load(Ordering::Relaxed)
-    });
+    carriers.retain(|link| !is_leader(link.raft_id) && !link.is_stalled());
     carriers.shuffle(&mut rand::rng());
     // A tunnel that is still open has stalled.
     let failing = host.links().tunnel().and_then(|it| it.carrier.clone());
@@ -102,15 +96,8 @@ async fn follow_way<H: StreamHost>(
     mut target: Target,
 ) -> Result<Route, StreamError> {
     let mut channel = carrier.channel.clone();
-    for hop in 0..CARRIERS_MAX {
-        channel = open_tunnel(host, channel, &target)
-            .await
-            .inspect_err(|error| {
-                let is_unknown = error.status_code() == Some(Code::Unimplemented);
-                carrier
-                    .lacks_tunnels
-                    .fetch_or(is_unknown && hop == 0, Ordering::Relaxed);
-            })?;
+    for _ in 0..CARRIERS_MAX {
+        channel = open_tunnel(host, channel, &target).await?;
         let leader = ask_for_leader(host, channel.clone(), &target).await?;
         if leader.0 == target.0 {
             let carrier = carrier.address.clone();

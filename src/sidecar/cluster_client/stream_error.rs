@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::time::timeout;
 use tonic::Code;
 
+use sidelock_config::releases;
 use sidelock_tls::connector::{ALERT_TEXT, CONNECT_TIMEOUT, Connector};
 
 /// Why a stream has ended, or could not be opened.
@@ -30,6 +31,8 @@ pub enum StreamError {
         /// The cluster of this node.
         theirs: String,
     },
+    #[error("{}", releases::too_old("the node"))]
+    NodeTooOld,
     /// The node that should carry the connection does not.
     #[error("no tunnel: {}", .0.message())]
     Tunnel(tonic::Status),

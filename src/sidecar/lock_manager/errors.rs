@@ -14,7 +14,7 @@ use sidelock_table::id::LockName;
 use sidelock_table::reply::Refusal;
 
 /// The error if, for example, the node runs an earlier release.
-pub const NOT_UNDERSTOOD: Unavailable = Unavailable::UnusableReply {
+const NOT_UNDERSTOOD: Unavailable = Unavailable::UnusableReply {
     why: "one of the two does not understand the other",
 };
 

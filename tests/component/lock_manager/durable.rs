@@ -254,21 +254,15 @@ fn a_restart_never_shortens_the_extended_lease_of_a_bound_claim() {
 }
 
 #[test]
-fn a_longest_hold_that_the_nodes_do_not_know_is_refused_with_the_reason() {
+fn a_take_with_a_maximum_hold_time_has_its_own_kind_of_request() {
     let mut bench = Bench::open();
-    let caller = bench.claim_later(ID, durable(limited("a", 2_000)));
-    let (call, request) = sent(&mut bench);
+    bench.claim_later(ID, durable(limited("a", 2_000)));
+    let (_, request) = sent(&mut bench);
     let on_wire = sidelock_wire::v1::DurableRequest::from(&request).request;
     assert!(matches!(
         on_wire,
         Some(sidelock_wire::v1::durable_request::Request::LimitedTake(_))
     ));
-    respond(&mut bench, call, Err(NodeRefusal::Invalid));
-    let answer = bench.claim_result(caller);
-    assert!(
-        matches!(&answer, Err(ClaimError::Invalid(text)) if text.contains("upgrade the nodes")),
-        "{answer:?}"
-    );
 }
 
 pub fn granted(take: Take, queued_ms: u32) -> DurableReply {

@@ -3,5 +3,6 @@
 mod claims;
 mod cuts;
 mod cycles;
+mod old_nodes;
 mod restored;
 mod wrong_replies;

@@ -1,17 +1,19 @@
 //! A node that replies to another query than the sidecar has sent.
 
 use futures::stream::{self, BoxStream, StreamExt};
+use sidelock::config::releases;
 use sidelock::queries::locks::GetLock;
 use sidelock::sidecar::runtime::driver::{Config, Driver};
 use sidelock::sidecar::service::{Consistency, TypedRead, Unavailable};
 use sidelock::table::id::LockName;
-use sidelock::wire::v1;
 use sidelock::wire::v1::cluster_server::{Cluster, ClusterServer};
 use sidelock::wire::v1::query_reply::Reply;
+use sidelock::wire::{VERSION_HEADER, v1};
 use sidelock_testkit::cluster::test_cluster::clock;
 use sidelock_testkit::cluster::wait::until;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 /// A leader that replies to every read as if it verified a token.
@@ -36,7 +38,10 @@ impl Cluster for Confused {
         };
         let answers = request.into_inner().map(|heard| Ok(answer(heard?)));
         let frames = stream::once(async { Ok(leads) }).chain(answers);
-        Ok(Response::new(frames.boxed()))
+        let mut response = Response::new(frames.boxed());
+        let version = AsciiMetadataValue::from_static(releases::CURRENT);
+        response.metadata_mut().insert(VERSION_HEADER, version);
+        Ok(response)
     }
 }
 

@@ -11,7 +11,6 @@ use crate::claims::parts::withdrawal::Withdrawal;
 use crate::claims::reports::is_cancelled;
 use crate::durable::calls::{CallPurpose, CallResult, LONG_POLL, LeaseStep, get_request};
 use crate::ids::ClaimKey;
-use crate::lock_manager::errors::NOT_UNDERSTOOD;
 use crate::lock_manager::step::Step;
 use crate::service::{ClaimError, ClaimReason, Unavailable};
 use sidelock_platform::clock::Instant;
@@ -103,7 +102,6 @@ impl Step<'_> {
             return;
         };
         let (id, attempt, is_inherited) = (claim.id.clone(), lease.attempt, lease.is_inherited);
-        let is_limited_take = step == LeaseStep::Take && claim.request.stated_hold_max.is_some();
         match result {
             _ if step == LeaseStep::Lookup => self.handle_lookup_reply(key, &result),
             Ok(DurableReply::Found(report)) if step == LeaseStep::Watch => {
@@ -138,12 +136,6 @@ impl Step<'_> {
                 if matches!(step, LeaseStep::AwaitGrant | LeaseStep::Confirm) =>
             {
                 self.end_unknown_lease(key);
-            }
-            Err(Unavailable::OutcomeUnknown { cause, .. })
-                if is_limited_take && *cause == NOT_UNDERSTOOD =>
-            {
-                let text = "a durable claim cannot have `max_hold_ms` yet: upgrade the nodes to 0.3.0 or later";
-                self.refuse_claim(key, ClaimError::Invalid(text.to_owned()));
             }
             Err(error) => self.handle_lease_failure(key, step, error),
         }

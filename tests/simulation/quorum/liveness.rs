@@ -30,6 +30,8 @@ const NEVER: u64 = u64::MAX / 2;
 pub struct PossibleVoters {
     committed: Option<LogId>,
     voter_sets: BTreeMap<Option<LogId>, Vec<BTreeSet<u64>>>,
+    /// The nodes that have had a membership. At first, only one node has the state of a backup.
+    initialized: BTreeSet<u64>,
 }
 
 impl PossibleVoters {
@@ -44,6 +46,9 @@ impl PossibleVoters {
             &metrics.committed_membership_config,
         );
         self.committed = self.committed.max(*committed.log_id());
+        if !latest.get_joint_config().is_empty() {
+            self.initialized.insert(node.id());
+        }
         for membership in [latest, committed] {
             let known = self.voter_sets.entry(*membership.log_id());
             known.or_insert_with(|| membership.get_joint_config().clone());
@@ -55,6 +60,7 @@ impl PossibleVoters {
         let reported = self.voter_sets.range(self.committed..);
         let mut possible = reported.filter(|(_, sets)| !sets.is_empty()).peekable();
         possible.peek().is_some()
+            && !self.initialized.is_disjoint(ids)
             && possible.all(|(_, voter_sets)| is_quorum(voter_sets, |id| ids.contains(id)))
     }
 }

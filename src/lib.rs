@@ -5,12 +5,14 @@
 
 pub mod cli;
 
+pub use sidelock_admin_client as admin_client;
 pub use sidelock_api as api;
 pub use sidelock_config as config;
 pub use sidelock_core as core;
 pub use sidelock_fleet as fleet;
 pub use sidelock_http as http;
 pub use sidelock_injector as injector;
+pub use sidelock_keeper as keeper;
 pub use sidelock_leader as leader;
 pub use sidelock_mutants as mutants;
 pub use sidelock_platform as platform;

@@ -7,12 +7,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::client::ClientError;
-
-pub fn parse<T: DeserializeOwned>(answer: &Value) -> Result<T, ClientError> {
-    T::deserialize(answer)
-        .map_err(|error| ClientError::WrongServer(format!("unexpected response: {error}")))
-}
+use crate::admin_client::ClientError;
+pub use crate::admin_client::parse;
 
 pub fn parse_all<T: DeserializeOwned>(items: &[Value]) -> Result<Vec<T>, ClientError> {
     items.iter().map(parse).collect()

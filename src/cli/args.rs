@@ -8,8 +8,8 @@ use super::operator::diagnostics::{contention, deadlocks, lock_order, sessions};
 use super::operator::{
     backup, claims, cluster, consents, drain, fleet, history, locks, policies, replay,
 };
-use super::server::{core, dev, injector, sidecar};
-use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, run, ui};
+use super::server::{core, dev, injector, keeper, sidecar};
+use super::{certs, completion, drill, durable, healthcheck, openapi, run, ui};
 
 /// Distributed locks for any service, in any language, over http://localhost:5625
 #[derive(Debug, Parser)]

@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 
 use super::claim::acquire::{self, acquire};
 use super::claim::args::{ClaimArgs, ClaimSpec, DURABLE_TTL_DEFAULT};
-use super::client::{Client, ClientError, REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
 use super::run::{Signals, wait_for_termination};
+use crate::admin_client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment};
+use crate::cli::sidecar_endpoint::SidecarEndpoint;
 use crate::config::duration;
 use crate::platform::detached;
 use crate::table::duration::millis;

@@ -15,8 +15,8 @@ use super::operator::diagnostics::{contention, deadlocks, lock_order, sessions};
 use super::operator::{
     backup, claims, cluster, consents, drain, fleet, history, locks, policies, replay,
 };
-use super::server::{core, dev, dev_process, injector, sidecar};
-use super::{certs, completion, drill, durable, healthcheck, keeper, openapi, print, run, ui};
+use super::server::{core, dev, dev_process, injector, keeper, sidecar};
+use super::{certs, completion, drill, durable, healthcheck, openapi, print, run, ui};
 use crate::config::file::{self, OptionScope};
 use crate::config::{inert_text, needed_options};
 use crate::mutants::{self, Mutant};
@@ -33,7 +33,7 @@ pub fn main() -> ExitCode {
     let _output = FlushOnDrop;
     match dispatch(cli.command) {
         Ok(code) => ExitCode::from(code),
-        Err(failure) => failure.report(),
+        Err(failure) => exit::report(failure),
     }
 }
 
@@ -51,11 +51,12 @@ fn parse(argv: Vec<OsString>) -> Result<Cli, ExitCode> {
     let mut definition = clap_command();
     if let Some((given, path, scope)) = find_config_file(&argv) {
         definition = file::apply_defaults(&definition, &given, &path, scope)
-            .map_err(|error| Failure::usage(error).report())?;
+            .map_err(|error| exit::report(Failure::usage(error)))?;
     }
     let matches = definition.try_get_matches_from_mut(&argv);
     let matches = matches.map_err(|error| report_parse_error(&error))?;
-    needed_options::check(&definition, &matches).map_err(|text| Failure::usage(text).report())?;
+    needed_options::check(&definition, &matches)
+        .map_err(|text| exit::report(Failure::usage(text)))?;
     Cli::from_arg_matches(&matches)
         .map_err(|error| report_parse_error(&error.format(&mut definition)))
 }

@@ -7,10 +7,10 @@ use reqwest::Method;
 use tokio::time::timeout;
 
 use super::answers::{self, Health};
-use super::client::{Client, ClientError, ServerKind};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
 use super::tls_args::TlsArgs;
+use crate::admin_client::{Client, ClientError, ServerKind};
 use crate::tls::credentials::Credentials;
 
 /// Most time for the whole check. Container engines count a check as failed after some seconds.

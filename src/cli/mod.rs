@@ -9,7 +9,6 @@ mod completion;
 mod drill;
 mod durable;
 mod healthcheck;
-mod keeper;
 mod openapi;
 mod operator;
 mod run;
@@ -18,13 +17,11 @@ mod ui;
 
 mod answers;
 mod claim;
-mod client;
-mod connection_advice;
 mod layout;
 mod page_args;
 mod print;
+mod sidecar_endpoint;
 mod sourced_args;
-mod staleness;
 mod tls_args;
 
 pub use args::clap_command;

@@ -30,16 +30,18 @@ impl TlsArgs {
         self.tls_cert.is_some()
     }
 
-    /// Reads the files. Returns `None` without `--tls-ca`.
-    pub fn load_credentials(&self) -> Result<Option<Credentials>, WatchedFileError> {
-        let Some(authorities) = self.tls_ca.clone() else {
-            return Ok(None);
-        };
-        Credentials::load(&CredentialFiles {
+    /// `None` without `--tls-ca`.
+    pub fn credential_files(&self) -> Option<CredentialFiles> {
+        Some(CredentialFiles {
             certificate_and_key: self.tls_cert.clone().zip(self.tls_key.clone()),
-            authorities,
+            authorities: self.tls_ca.clone()?,
         })
-        .map(Some)
+    }
+
+    /// Reads the files, if there are any.
+    pub fn load_credentials(&self) -> Result<Option<Credentials>, WatchedFileError> {
+        let files = self.credential_files();
+        files.as_ref().map(Credentials::load).transpose()
     }
 
     /// The same for a node. It accepts connections, so it needs a certificate.
@@ -58,10 +60,4 @@ pub fn load_api_token(path: &Path) -> Result<Arc<WatchedFile<ApiToken>>, Watched
         path.to_owned(),
         ApiToken::parse,
     )?))
-}
-
-impl From<WatchedFileError> for Failure {
-    fn from(error: WatchedFileError) -> Self {
-        Self::usage(error)
-    }
 }

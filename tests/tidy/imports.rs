@@ -6,6 +6,7 @@ use crate::{package_files, root, rust_files};
 /// The packages in `src/`, each with those that it may depend on, besides `table` and `mutants`. `core` and `sidecar` have
 /// only the messages in `wire` and the `queries` in common.
 const LAYERS: &[(&str, &str)] = &[
+    ("admin-client", "config platform tls views"),
     (
         "api",
         "config http platform queries sidecar telemetry ui views",
@@ -18,6 +19,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("fleet", "views"),
     ("http", "config platform queries tls views"),
     ("injector", "config http platform telemetry tls views"),
+    ("keeper", "admin-client config injector platform tls views"),
     ("leader", "config platform timers wire"),
     ("mutants", ""),
     ("platform", ""),
@@ -90,6 +92,7 @@ fn one_file_of_each_server_gives_errors_their_http_status() {
         "problem.rs",
         "api/metrics.rs",
         "http/json.rs",
+        "admin-client/",
         "cli/",
         "telemetry/otlp/otlp_failure.rs",
         "tls/",

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::args::ClaimSpec;
 use super::lease::Lease;
+use crate::admin_client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::answers::{self, Explanation};
-use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::config::limits;

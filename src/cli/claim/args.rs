@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::client::SidecarEndpoint;
+use crate::cli::sidecar_endpoint::SidecarEndpoint;
 use crate::config::{duration, limits};
 use crate::platform::host;
 use crate::table::duration::millis;

@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use super::fleet_member::stand_alone;
 use super::test_cluster::TestCluster;
+use crate::admin_client::{Client, ClientError, ServerKind, encode_path_segment};
 use crate::cli::answers::{self, ListedSession, Lock, Page, PrefixRule};
-use crate::cli::client::{Client, ClientError, ServerKind, encode_path_segment};
 use crate::cli::exit::Failure;
 use crate::cli::operator::routing::coverage::note_other_backups;
 use crate::core::backup::reader::BackupReader;

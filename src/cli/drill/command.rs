@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::checks::{Outcome, run_checks};
-use crate::cli::client::{Client, REQUEST_TIMEOUT};
+use crate::admin_client::{Client, REQUEST_TIMEOUT};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::backup_download::download_to_file;
 use crate::cli::operator::core_endpoint::CoreEndpoint;

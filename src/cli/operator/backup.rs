@@ -14,7 +14,7 @@ use super::backup_download::{download, download_to_file};
 use super::core_endpoint::CoreEndpoint;
 use super::routing::coverage::note_other_backups;
 use super::routing::targets::{Target, Targets, note_other_clusters};
-use crate::cli::client::{Client, encode_path_segment};
+use crate::admin_client::{Client, encode_path_segment};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
 use crate::core::backup::last_success::RecoveryTask;
@@ -119,7 +119,8 @@ async fn back_up_member(target: &Target, out: &Path, keep: Option<NonZeroUsize>)
 }
 
 fn verify(file: &Path) -> CommandResult {
-    let (table, summary) = BackupReader::open(file)?.finish()?;
+    let read = BackupReader::open(file).and_then(BackupReader::finish);
+    let (table, summary) = read.map_err(Failure::failed)?;
     note_other_backups(&table);
     describe(file, summary)
 }
@@ -189,7 +190,8 @@ async fn add_backup(client: &Client, path: &Path, keep: NonZeroUsize) -> Command
         directory.make_room(keep)
     })
     .await?;
-    let (_, summary) = BackupReader::open(&file)?.finish()?;
+    let read = BackupReader::open(&file).and_then(BackupReader::finish);
+    let (_, summary) = read.map_err(Failure::failed)?;
     let now = OffsetDateTime::now_utc();
     let added = match is_confirmed {
         true => directory.add(&file, now, keep),

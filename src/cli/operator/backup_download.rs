@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cli::client::Client;
+use crate::admin_client::Client;
 use crate::cli::exit::{self, Failure};
 use crate::cli::print;
 use crate::core::backup::last_success::RecoveryTask;

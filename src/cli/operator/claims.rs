@@ -3,11 +3,11 @@
 use std::num::NonZeroUsize;
 
 use super::lock_requests::fetch_list;
-use super::routing::lock_client::LockClient;
+use crate::admin_client::lock_client::LockClient;
 use crate::cli::answers::{self, ListedClaim};
-use crate::cli::client::SidecarEndpoint;
 use crate::cli::exit::CommandResult;
 use crate::cli::print;
+use crate::cli::sidecar_endpoint::SidecarEndpoint;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {

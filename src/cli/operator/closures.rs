@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::core_endpoint::CoreEndpoint;
 use super::routing::targets::{ClusterChoice, Targets, note_other_clusters};
+use crate::admin_client::{Client, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::answers::{self, Page};
-use crate::cli::client::{Client, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::{CommandResult, Failure, OK};
 use crate::cli::layout;
 use crate::cli::print;

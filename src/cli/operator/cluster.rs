@@ -2,16 +2,15 @@
 //! request to it, and the client follows.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::core_endpoint::CoreEndpoint;
 use super::routing::targets::note_other_clusters;
 use super::table_usage::print_usage;
+use crate::admin_client::Client;
+use crate::admin_client::cluster::change_members;
 use crate::cli::answers;
-use crate::cli::client::{Client, ClientError};
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::print;
@@ -19,8 +18,6 @@ use crate::views::cluster::{ApplicantBody, ClusterStatusBody, MemberBody, Tunnel
 
 /// For each node. `--json` has more.
 const TUNNELS_PRINTED_MAX: usize = 10;
-/// A membership change waits until the new node has caught up.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Show, add, replace and remove nodes of the cluster
 ///
@@ -100,7 +97,7 @@ pub async fn run(args: Args) -> CommandResult {
         Command::Transfer { node } => ("transfer", node),
         Command::Finalize => ("finalize", None),
     };
-    print_status(&change(&client, verb, node).await?, args.json)?;
+    print_status(&change_members(&client, verb, node).await?, args.json)?;
     let advice = match verb {
         "add" | "remove" | "replace" => {
             "to tell them of new addresses, repeat `sidelock fleet add` for this cluster"
@@ -129,15 +126,6 @@ async fn check_quorum(node: &Client, status: &ClusterStatusBody) -> CommandResul
             "no leader with a quorum: {up} of {all} voters answer"
         ))),
     }
-}
-
-/// Changes the nodes, and returns the status of the cluster afterwards.
-pub async fn change(client: &Client, verb: &str, node: Option<u16>) -> Result<Value, ClientError> {
-    let body = node.map_or_else(|| json!({}), |node| json!({ "node": node }));
-    let path = format!("/v1/cluster/{verb}");
-    client
-        .request(Method::POST, &path, Some(&body), CHANGE_TIMEOUT)
-        .await
 }
 
 /// Prints the cluster. Fails if the node knows no members, because then it belongs to no cluster.

@@ -4,10 +4,11 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::routing::coverage::{SILENT_AT_SIDECAR, missing_clusters, note_missing};
+use crate::admin_client::{REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::answers;
-use crate::cli::client::{REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use crate::cli::exit::{self, CommandResult};
 use crate::cli::print;
+use crate::cli::sidecar_endpoint::SidecarEndpoint;
 use crate::views::consents::{ConsentItem, ConsentList};
 
 #[derive(Debug, clap::Subcommand)]

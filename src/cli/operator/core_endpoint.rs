@@ -1,7 +1,8 @@
 //! The options that name a node of the cluster, for commands that change the whole cluster.
 
-use crate::cli::client::{Client, ServerKind, is_unused};
+use crate::admin_client::{Client, ServerKind};
 use crate::cli::exit::Failure;
+use crate::cli::sidecar_endpoint::is_unused;
 use crate::cli::tls_args::TlsArgs;
 
 pub const CORE_URL_DEFAULT: &str = "http://127.0.0.1:5627";

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use reqwest::Method;
 
+use crate::admin_client::{ClientError, REQUEST_TIMEOUT};
 use crate::cli::answers::{self, DrainProgress};
-use crate::cli::client::{ClientError, REQUEST_TIMEOUT, SidecarEndpoint};
 use crate::cli::exit::{CommandResult, OK};
 use crate::cli::print;
+use crate::cli::sidecar_endpoint::SidecarEndpoint;
 
 /// How often to ask the sidecar for its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -7,10 +7,10 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use super::routing::coverage::{missing_clusters, note_missing};
-use super::routing::lock_client::LockClient;
 use super::routing::targets::{Target, Targets};
+use crate::admin_client::lock_client::LockClient;
+use crate::admin_client::{Client, ClientError, encode_path_segment};
 use crate::cli::answers::{self, HistoryRecord, ModeReport, Page};
-use crate::cli::client::{Client, ClientError, encode_path_segment};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::table::views::locks::PAGE_MAX;

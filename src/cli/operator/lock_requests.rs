@@ -3,14 +3,14 @@
 use serde_json::Value;
 
 use super::routing::coverage::{MergedList, SILENT_AT_SIDECAR, missing_clusters};
-use super::routing::lock_client::LockClient;
 use super::routing::lock_endpoint::LockEndpoint;
 use super::routing::targets::Targets;
+use crate::admin_client::lock_client::LockClient;
+use crate::admin_client::staleness::Staleness;
+use crate::admin_client::{Client, encode_path_segment};
 use crate::cli::answers::{self, Page};
-use crate::cli::client::{Client, encode_path_segment};
 use crate::cli::exit::Failure;
 use crate::cli::print;
-use crate::cli::staleness::Staleness;
 use crate::table::views::locks::PAGE_MAX;
 
 #[derive(Debug, clap::Args)]

@@ -7,11 +7,11 @@ use serde_json::json;
 use super::closures::{CloseArgs, OpenArgs, close, open};
 use super::lock_requests::{GetLockArgs, RequestArgs, fetch_list};
 use super::why;
+use crate::admin_client::encode_path_segment;
+use crate::admin_client::staleness::Staleness;
 use crate::cli::answers::{self, BreakResult, Lock, LockClaim, TokenCheck};
-use crate::cli::client::encode_path_segment;
 use crate::cli::exit::{CommandResult, FAILED, OK};
 use crate::cli::print;
-use crate::cli::staleness::Staleness;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {

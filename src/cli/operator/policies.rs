@@ -13,10 +13,11 @@ use super::policy_warnings::{
 };
 use super::routing::coverage::note_missing;
 use super::routing::targets::{ClusterChoice, Targets};
+use crate::admin_client::{Client, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::answers;
-use crate::cli::client::{Client, REQUEST_TIMEOUT, SidecarEndpoint, encode_path_segment};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
+use crate::cli::sidecar_endpoint::SidecarEndpoint;
 use crate::cli::sourced_args::SourcedArgs;
 use crate::table::apply::policy_set::{differences, single_changes};
 use crate::table::command::PolicySet;

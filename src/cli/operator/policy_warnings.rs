@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::cli::client::Client;
+use crate::admin_client::Client;
 use crate::cli::print;
 use crate::config::identity;
 use crate::views::policies::{OrderRule, PolicyBody};

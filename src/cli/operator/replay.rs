@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use super::history::record_line;
 use super::routing::coverage::note_other_backups;
 use super::why::print_explanation;
+use crate::admin_client::encode_path_segment;
 use crate::cli::answers;
-use crate::cli::client::encode_path_segment;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::page_args::PageArgs;
 use crate::cli::print;
@@ -68,7 +68,7 @@ pub async fn run(args: Args) -> CommandResult {
 }
 
 async fn print_log(args: &Args) -> CommandResult {
-    let mut table = ReplayedTable::open(&args.file)?;
+    let mut table = ReplayedTable::open(&args.file).map_err(Failure::failed)?;
     let until = Revision(args.until.unwrap_or(u64::MAX));
     if until < table.revision() {
         return Err(Failure::usage(format_args!(
@@ -79,7 +79,7 @@ async fn print_log(args: &Args) -> CommandResult {
     let mut shown = Revision(0);
     loop {
         print_events(args, &table, &mut shown, until)?;
-        if table.revision() >= until || !table.apply_next()? {
+        if table.revision() >= until || !table.apply_next().map_err(Failure::failed)? {
             return print_locks(args, &table).await;
         }
     }

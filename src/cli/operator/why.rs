@@ -2,14 +2,14 @@
 
 use super::history::time_text;
 use super::lock_requests::GetLockArgs;
+use crate::admin_client::encode_path_segment;
+use crate::admin_client::staleness::Staleness;
 use crate::cli::answers::{
     self, ExplainedHolder, ExplainedWaiter, Explanation, HistoryRecord, LockClaim,
 };
-use crate::cli::client::encode_path_segment;
 use crate::cli::exit::{CommandResult, OK};
 use crate::cli::layout::{self, Row};
 use crate::cli::print;
-use crate::cli::staleness::Staleness;
 use crate::views::claim_name::named_owner;
 
 pub async fn run(args: GetLockArgs) -> CommandResult {

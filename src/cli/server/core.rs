@@ -229,7 +229,8 @@ pub async fn run(args: Args) -> CommandResult {
         },
     };
     let mut signals = ShutdownSignals::ignoring_hangup()?;
-    let node = CoreNode::start(config, Arc::new(BootClock)).await?;
+    let node = CoreNode::start(config, Arc::new(BootClock)).await;
+    let node = node.map_err(start_failure)?;
     tokio::select! {
         reason = node.stopped() => {
             if node.has_failed_disk() {
@@ -318,18 +319,16 @@ fn load_token_keys(args: &Args) -> Result<Option<TokenKeys>, Failure> {
     }))
 }
 
-impl From<StartError> for Failure {
-    fn from(error: StartError) -> Self {
-        match error {
-            StartError::NoPeers { .. }
-            | StartError::Peers(_)
-            | StartError::WrongNodeId { .. }
-            | StartError::Plaintext { .. } => Self::usage(error),
-            StartError::Storage(_)
-            | StartError::Thread(_)
-            | StartError::Listen { .. }
-            | StartError::Restore(_) => Self::new(exit::FAILED, error),
-        }
+pub(super) fn start_failure(error: StartError) -> Failure {
+    match error {
+        StartError::NoPeers { .. }
+        | StartError::Peers(_)
+        | StartError::WrongNodeId { .. }
+        | StartError::Plaintext { .. } => Failure::usage(error),
+        StartError::Storage(_)
+        | StartError::Thread(_)
+        | StartError::Listen { .. }
+        | StartError::Restore(_) => Failure::new(exit::FAILED, error),
     }
 }
 

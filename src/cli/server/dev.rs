@@ -12,6 +12,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
+use super::core::start_failure;
 use super::local_api::LocalApiServer;
 use super::shutdown::{SIGINT_EXIT_CODE, ShutdownSignals};
 use super::sidecar::drain_and_stop;
@@ -126,7 +127,8 @@ pub async fn run(args: Args) -> CommandResult {
         table_quota: Some(default_quota(memory_limit)),
         ..Config::single_node(data_dir.path().to_owned())
     };
-    let node = CoreNode::start(config, Arc::new(BootClock)).await?;
+    let node = CoreNode::start(config, Arc::new(BootClock)).await;
+    let node = node.map_err(start_failure)?;
     let welcome = welcome(&url, node.http_addr(), redis_address, keeps_data);
     let mut config = driver::Config {
         drain_timeout: args.drain_timeout,

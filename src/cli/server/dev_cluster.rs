@@ -16,8 +16,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::shutdown::{SIGINT_EXIT_CODE, ShutdownSignals};
 use super::{dev_process, listeners};
+use crate::admin_client::{Client, ServerKind};
 use crate::cli::answers::{self, ModeReport};
-use crate::cli::client::{Client, ServerKind};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::print;
 use crate::config::address::ListenAddress;

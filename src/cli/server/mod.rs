@@ -4,6 +4,7 @@ pub mod core;
 pub mod dev;
 pub mod dev_process;
 pub mod injector;
+pub mod keeper;
 pub mod listeners;
 pub mod shutdown;
 pub mod sidecar;

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::kubectl::PodTunnel;
 use super::{browser, leader, proxy};
-use crate::cli::client::Client;
+use crate::admin_client::Client;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::operator::routing::targets::note_other_clusters;

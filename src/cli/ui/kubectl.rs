@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-use crate::cli::client::{Client, ServerKind};
+use crate::admin_client::{Client, ServerKind};
 use crate::cli::exit::{self, CommandResult, Failure};
 
 const LINE_BYTES_MAX: u64 = 1_024;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::admin_client::Client;
+use crate::admin_client::cluster::best_node;
 use crate::cli::answers;
-use crate::cli::client::Client;
 use crate::cli::operator::core_endpoint::CoreEndpoint;
-use crate::cli::operator::routing::nodes::best_node;
 use crate::views::cluster::ClusterStatusBody;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

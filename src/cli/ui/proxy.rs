@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::client::Client;
+use crate::admin_client::Client;
 use crate::cli::exit::Failure;
 use crate::http::request::body::read_body;
 use crate::http::server::{Server, ServerLimits, render_problems};

@@ -1,10 +1,10 @@
 //! `sidelock contention`.
 
 use super::report::Report;
+use crate::admin_client::lock_client::LockClient;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::layout::Row;
 use crate::cli::operator::lock_requests::RequestArgs;
-use crate::cli::operator::routing::lock_client::LockClient;
 use crate::cli::print;
 use crate::config::limits::{CONTENDED_DEFAULT, CONTENDED_MAX};
 

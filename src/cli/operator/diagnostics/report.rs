@@ -3,15 +3,15 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::admin_client::Client;
+use crate::admin_client::lock_client::LockClient;
+use crate::admin_client::staleness::Staleness;
 use crate::cli::answers;
-use crate::cli::client::Client;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::layout::{self, Row};
 use crate::cli::operator::routing::coverage::{SILENT_AT_SIDECAR, missing_clusters, note_missing};
-use crate::cli::operator::routing::lock_client::LockClient;
 use crate::cli::operator::routing::targets::Targets;
 use crate::cli::print;
-use crate::cli::staleness::Staleness;
 use crate::views::fleet::directory::MISSING_FIELD;
 
 /// The body of a response. If it comes from the nodes of a fleet, each item also has its `cluster`.

@@ -9,11 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use crate::admin_client::cluster::best_node;
+use crate::admin_client::{Client, ClientError, REQUEST_TIMEOUT};
 use crate::cli::answers;
-use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
 use crate::cli::exit::{self, Failure};
 use crate::cli::operator::core_endpoint::CoreEndpoint;
-use crate::cli::operator::routing::nodes::best_node;
 use crate::fleet::slot_move::{Move, MoveError};
 use crate::fleet::survey::FleetSurvey;
 use crate::platform::clock::{BootClock, Clock};

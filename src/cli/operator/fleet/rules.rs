@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::clusters::{ClusterClient, Clusters};
+use crate::admin_client::{REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::answers::{self, Page, PrefixRule};
-use crate::cli::client::{REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::exit::{self, Failure};
 use crate::cli::print;
 use crate::fleet::slot_move::Move;

@@ -1,10 +1,10 @@
 //! The options of commands that can ask either a sidecar or a node.
 
-use super::lock_client::LockClient;
-use crate::cli::client::SidecarEndpoint;
+use crate::admin_client::lock_client::LockClient;
 use crate::cli::exit::Failure;
 use crate::cli::operator::core_endpoint::{CORE_URL_DEFAULT, CoreEndpoint};
 use crate::cli::print;
+use crate::cli::sidecar_endpoint::SidecarEndpoint;
 use crate::cli::sourced_args::SourcedArgs;
 use crate::cli::tls_args::TlsArgs;
 

@@ -3,7 +3,5 @@
 //! works with nodes of earlier releases, and with clusters that do not trust each other's nodes.
 
 pub mod coverage;
-pub mod lock_client;
 pub mod lock_endpoint;
-pub mod nodes;
 pub mod targets;

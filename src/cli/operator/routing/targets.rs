@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 
 use super::coverage::note_missing;
-use super::nodes::best_node;
+use crate::admin_client::cluster::best_node;
+use crate::admin_client::{Client, ClientError};
 use crate::cli::answers;
-use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::{self, Failure};
 use crate::cli::print;
 use crate::table::fleet::placement::FIRST_CLUSTER;

@@ -4,9 +4,9 @@ use futures::future::join_all;
 
 use super::nodes::{NODES_MAX, Nodes};
 use super::workload::Workload;
-use crate::cli::exit::Failure;
-use crate::cli::operator::cluster;
-use crate::views::cluster::ClusterStatusBody;
+use sidelock_admin_client::cluster::change_members;
+use sidelock_admin_client::exit::Failure;
+use sidelock_views::cluster::ClusterStatusBody;
 
 /// The verb of `sidelock cluster`, and its node.
 type Change = (&'static str, u16);
@@ -37,7 +37,7 @@ async fn change_all(
             return Ok(leader.status);
         };
         // A leader does not remove itself: it refuses, and hands over the leadership. The next attempt finds the next leader.
-        let changed = cluster::change(&leader.client, verb, Some(node)).await;
+        let changed = change_members(&leader.client, verb, Some(node)).await;
         changed.map_err(|error| {
             Failure::unavailable(format!("{verb} {node}: {}", Failure::from(error).message))
         })?;

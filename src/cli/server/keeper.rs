@@ -1,27 +1,19 @@
-//! The arguments of `sidelock keeper`, and the steps of its commands.
+//! The arguments of `sidelock keeper`. The controller itself is the crate `keeper`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::builder::BoolishValueParser;
-
-use super::certificates::CertificateArgs;
-use super::kubernetes::Kubernetes;
-use super::nodes::{NODES_MAX, Nodes};
-use super::reconcile::Reconciler;
-use super::retry::Deadline;
-use super::rollout::{self, Occasion, RolloutGuard};
-use super::token_keys::TokenArgs;
-use super::volumes::VolumeArgs;
-use super::workload::WorkloadArgs;
-use super::{membership, restore};
 use crate::cli::exit::{self, CommandResult, Failure};
+use crate::cli::operator::backup_directory::BackupDirectory;
+use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::operator::fleet::add;
 use crate::cli::operator::fleet::options::NamedCluster;
 use crate::cli::operator::policies;
 use crate::cli::server::shutdown::ShutdownSignals;
+use crate::cli::tls_args::TlsArgs;
 use crate::config::{address, duration};
-use crate::platform::clock::{BootClock, Clock};
+use crate::keeper::restore::{self, unusable};
+use crate::keeper::{Deadline, KubernetesArgs, NODES_MAX, Nodes, VolumeArgs, keep, prepare};
 
 /// Match the members of a cluster to its Kubernetes StatefulSet
 ///
@@ -40,7 +32,21 @@ pub struct Args {
           value_parser = duration::parse)]
     timeout: Duration,
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct NodeArgs {
+    /// Operator address of each node, with `{ordinal}` for the number of its pod, such as https://core-{ordinal}.nodes:5627
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "SIDELOCK_KEEPER_NODE_URL",
+        global = true
+    )]
+    node_url: Option<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -92,23 +98,6 @@ struct SizeArgs {
     replicas: u16,
 }
 
-/// The objects in Kubernetes.
-#[derive(Debug, clap::Args)]
-struct KubernetesArgs {
-    /// Namespace of all objects
-    #[arg(long, value_name = "NAMESPACE", env = "SIDELOCK_KEEPER_NAMESPACE")]
-    namespace: String,
-    #[command(flatten)]
-    workload: WorkloadArgs,
-    /// Pause rollouts while a node is down
-    #[arg(long, env = "SIDELOCK_KEEPER_GUARD_ROLLOUTS", value_parser = BoolishValueParser::new())]
-    guard_rollouts: bool,
-    #[command(flatten)]
-    tokens: TokenArgs,
-    #[command(flatten)]
-    certificates: CertificateArgs,
-}
-
 pub async fn run(args: Args) -> CommandResult {
     let mut signals = ShutdownSignals::ignoring_hangup()?;
     let is_server = matches!(args.command, Command::Run { .. });
@@ -119,15 +108,17 @@ pub async fn run(args: Args) -> CommandResult {
 }
 
 async fn execute(args: Args) -> CommandResult {
-    let (nodes, period) = (&args.nodes, args.period);
+    let (NodeArgs { node_url, tls }, period) = (&args.nodes, args.period);
     if period.is_zero() {
         return Err(Failure::usage("--period must be more than 0"));
     }
-    nodes.template()?;
+    let nodes = &Nodes::new(node_url.as_deref(), tls.credential_files())?;
     let deadline = Deadline::new(args.timeout, period);
     match &args.command {
         Command::Run { objects, volumes } => keep(nodes, objects, volumes, period).await?,
-        Command::Prepare { objects, size } => prepare(nodes, objects, size, &deadline).await?,
+        Command::Prepare { objects, size } => {
+            prepare(nodes, objects, size.replicas, &deadline).await?
+        }
         Command::Policies { file } => {
             let apply = async || {
                 let leader = nodes.find_leader(1..=NODES_MAX).await?;
@@ -136,87 +127,36 @@ async fn execute(args: Args) -> CommandResult {
             deadline.retry("cannot set the policies", apply).await?;
         }
         Command::Fleet { name, join } => {
-            let join = async || join_fleet(nodes, name, join).await;
+            let join = async || join_fleet(nodes, tls, name, join).await;
             deadline.retry("cannot join the fleet", join).await?;
         }
         Command::Restore { path, size } => {
-            restore::run(nodes, path, size.replicas, &deadline).await?
+            restore::run(nodes, || choose_backup(path), size.replicas, &deadline).await?
         }
     }
     Ok(exit::OK)
 }
 
-/// Returns only if the options are wrong.
-async fn keep(
-    nodes: &Nodes,
-    objects: &KubernetesArgs,
-    volumes: &VolumeArgs,
-    period: Duration,
-) -> Result<(), Failure> {
-    objects.certificates.check()?;
-    let kubernetes = &Kubernetes::in_cluster(&objects.namespace);
-    let reconciler = Reconciler {
-        kubernetes,
-        nodes,
-        workload: &objects.workload,
-        volumes,
-        guards_rollouts: objects.guard_rollouts,
-    };
-    tracing::info!(namespace = objects.namespace, "keeper started");
-    tokio::join!(
-        reconciler.run(period),
-        objects
-            .tokens
-            .keep_current(kubernetes, &objects.workload, period),
-        objects.certificates.keep_current(kubernetes, period),
-    );
-    Ok(())
-}
-
-async fn prepare(
-    nodes: &Nodes,
-    objects: &KubernetesArgs,
-    size: &SizeArgs,
-    deadline: &Deadline,
-) -> Result<(), Failure> {
-    objects.certificates.check()?;
-    let kubernetes = &Kubernetes::in_cluster(&objects.namespace);
-    let issue = async || objects.certificates.issue(kubernetes).await;
-    deadline
-        .retry("cannot create the certificates", issue)
-        .await?;
-    let fetch = async || objects.tokens.fetch(kubernetes).await;
-    deadline.retry(TokenArgs::PROBLEM, fetch).await?;
-    // While the surplus nodes still run, the cluster has a quorum for each removal. Afterwards it may have none.
-    let shrink = async || {
-        let workload = objects.workload.read(kubernetes).await?.0;
-        match workload.filter(|it| it.replicas > size.replicas) {
-            Some(workload) => membership::shrink(nodes, &workload, size.replicas).await,
-            None => Ok(()),
-        }
-    };
-    let problem = format!("cannot remove the nodes above {}", size.replicas);
-    deadline.retry(&problem, shrink).await?;
-    let guard = async || {
-        let Some(workload) = objects.workload.read(kubernetes).await?.0 else {
-            return Ok(());
-        };
-        match RolloutGuard::default().next(&workload, Occasion::Upgrade, BootClock.now()) {
-            Some(action) => rollout::apply(kubernetes, &workload, action).await,
-            None => Ok(()),
-        }
-    };
-    match objects.guard_rollouts {
-        true => deadline.retry("cannot guard the rollout", guard).await,
-        false => Ok(()),
-    }
-}
-
-async fn join_fleet(nodes: &Nodes, name: &str, join: &str) -> CommandResult {
+async fn join_fleet(nodes: &Nodes, tls: &TlsArgs, name: &str, join: &str) -> CommandResult {
     let leader = nodes.find_leader(1..=NODES_MAX).await?;
     let own = NamedCluster {
         name: name.to_owned(),
-        addresses: vec![nodes.address(leader.status.node)?],
+        addresses: vec![nodes.address(leader.status.node)],
     };
-    add::run(&nodes.endpoint_at(join)?, own, None).await
+    let member = CoreEndpoint::new(nodes.url_at(join), tls.clone());
+    add::run(&member, own, None).await
+}
+
+fn choose_backup(path: &Path) -> Result<PathBuf, Failure> {
+    if !path.is_dir() {
+        return Ok(path.to_owned());
+    }
+    let backups = BackupDirectory::new(path).backups();
+    let newest = backups.map_err(|error| unusable(path, &error))?.pop();
+    newest.ok_or_else(|| {
+        unusable(
+            path,
+            &"no file is named sidelock-TIME.backup: name the backup itself",
+        )
+    })
 }

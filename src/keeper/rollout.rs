@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::kubernetes::{Kind, Kubernetes};
 use super::workload::{PAUSED_ANNOTATION, Updates, Workload};
-use crate::cli::exit::Failure;
-use crate::platform::clock::Instant;
+use sidelock_admin_client::exit::Failure;
+use sidelock_platform::clock::Instant;
 
 /// Somebody may start a rollout without Helm at any time. But a short restart is no reason to pause.
 const DOWN_MAX: Duration = Duration::from_secs(30);

@@ -11,8 +11,8 @@ use super::retry::ProblemLog;
 use super::rollout::{self, Occasion, RolloutGuard};
 use super::volumes::VolumeArgs;
 use super::workload::{Workload, WorkloadArgs};
-use crate::cli::exit::Failure;
-use crate::platform::clock::{BootClock, Clock};
+use sidelock_admin_client::exit::Failure;
+use sidelock_platform::clock::{BootClock, Clock};
 
 /// Time between two checks while nothing is left to do. Kubernetes does not report what operators change in the cluster itself.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);

@@ -7,9 +7,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::cli::client::encode_path_segment;
-use crate::cli::exit::Failure;
-use crate::injector::webhook::kubernetes_client::{ApiServer, ApiServerError};
+use sidelock_admin_client::encode_path_segment;
+use sidelock_admin_client::exit::Failure;
+use sidelock_injector::webhook::kubernetes_client::ApiServer;
 
 /// The name under which Kubernetes records the fields that the keeper has set. Those of earlier Helm charts used the same.
 pub const FIELD_MANAGER: &str = "sidelock-keeper";
@@ -47,12 +47,14 @@ impl Kubernetes {
 
     /// Reads a path that is no object.
     pub async fn get_raw(&self, path: &str) -> Result<Bytes, Failure> {
-        let found = self.server.get(path).await?;
+        let found = self.server.get(path).await;
+        let found = found.map_err(Failure::unavailable)?;
         found.ok_or_else(|| Failure::unavailable(format!("the API server has no {path}")))
     }
 
     pub async fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
-        let found = self.server.get(&self.object_path(kind, name)).await?;
+        let found = self.server.get(&self.object_path(kind, name)).await;
+        let found = found.map_err(Failure::unavailable)?;
         found.as_deref().map(parse).transpose()
     }
 
@@ -91,7 +93,8 @@ impl Kubernetes {
             self.collection_path(kind)
         );
         let body = ("application/json", object);
-        Ok(self.server.change(Method::POST, &path, body).await?)
+        let changed = self.server.change(Method::POST, &path, body).await;
+        changed.map_err(Failure::unavailable)
     }
 
     /// Sets the fields that `patch` has, and removes those that are null in it. Items of lists are merged by their keys.
@@ -101,7 +104,8 @@ impl Kubernetes {
             self.object_path(kind, name)
         );
         let body = ("application/strategic-merge-patch+json", patch);
-        Ok(self.server.change(Method::PATCH, &path, body).await?)
+        let changed = self.server.change(Method::PATCH, &path, body).await;
+        changed.map_err(Failure::unavailable)
     }
 
     /// Creates an object, or replaces the fields that the keeper has set before (server-side apply).
@@ -109,7 +113,8 @@ impl Kubernetes {
         let path = self.object_path(kind, name);
         let path = format!("{path}?fieldManager={FIELD_MANAGER}&force=true");
         let body = ("application/apply-patch+yaml", object);
-        Ok(self.server.change(Method::PATCH, &path, body).await?)
+        let changed = self.server.change(Method::PATCH, &path, body).await;
+        changed.map_err(Failure::unavailable)
     }
 
     /// Deletes the object with this `uid`, and never a later one with the same name.
@@ -117,7 +122,8 @@ impl Kubernetes {
         let options =
             json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
         let (path, body) = (self.object_path(kind, name), ("application/json", &options));
-        Ok(self.server.change(Method::DELETE, &path, body).await?)
+        let changed = self.server.change(Method::DELETE, &path, body).await;
+        changed.map_err(Failure::unavailable)
     }
 
     async fn list(
@@ -172,10 +178,4 @@ pub fn text(field: &Value) -> &str {
 pub fn parse(json: &[u8]) -> Result<Value, Failure> {
     let parsed = serde_json::from_slice(json);
     parsed.map_err(|error| Failure::unavailable(format!("response of the API server: {error}")))
-}
-
-impl From<ApiServerError> for Failure {
-    fn from(error: ApiServerError) -> Self {
-        Self::unavailable(error)
-    }
 }

@@ -1,4 +1,4 @@
-//! The HTTP client of `run` and the operator commands. It decides by the `code` of a problem document, never by the HTTP
+//! Requests to one sidecar or node. The client decides by the `code` of a problem document, never by the HTTP
 //! status, and leaves retries to its callers.
 
 use std::fmt;
@@ -6,23 +6,24 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ::http::Uri;
 use bytes::{Bytes, BytesMut};
+use http::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, LOCATION};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
 use super::connection_advice;
+use super::error::{ClientError, parse_problem};
 use super::exit::{self, Failure};
 use super::staleness::Staleness;
-use crate::config::token_file::TokenFile;
-use crate::config::{address, inert_text};
-use crate::tls::credentials::Credentials;
-use crate::tls::http_client;
-use crate::views::fleet::directory::CLUSTER_HEADER;
+use sidelock_config::address;
+use sidelock_config::token_file::TokenFile;
+use sidelock_tls::credentials::Credentials;
+use sidelock_tls::http_client;
+use sidelock_views::fleet::directory::CLUSTER_HEADER;
 
-const SIDECAR_URL_DEFAULT: &str = "http://127.0.0.1:5625";
+pub const SIDECAR_URL_DEFAULT: &str = "http://127.0.0.1:5625";
 /// Sidecars send this header with every response. No other server sends it.
 const SIDECAR_HEADER: &str = "sidelock-mode";
 /// How long a response may take, in addition to the wait that the request itself asks for. Without a quorum, a sidecar
@@ -45,40 +46,6 @@ const PATH_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 /// Marks responses that are not HTTP, such as those of a TLS port.
 const NOT_HTTP: io::ErrorKind = io::ErrorKind::InvalidData;
-
-/// Options with the address and the token of a sidecar.
-#[derive(Debug, Clone, clap::Args)]
-pub struct SidecarEndpoint {
-    /// URL of the sidecar: http://HOST:PORT or unix:PATH
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "SIDELOCK_URL",
-        default_value = SIDECAR_URL_DEFAULT
-    )]
-    url: String,
-    /// File with the token of the sidecar's API, if the sidecar requires one
-    #[arg(long, value_name = "FILE", env = "SIDELOCK_API_TOKEN_FILE")]
-    api_token_file: Option<PathBuf>,
-}
-
-impl SidecarEndpoint {
-    pub fn client(&self) -> Result<Client, Failure> {
-        let mut client = Client::new(&self.url, ServerKind::Sidecar, None)?;
-        client.token_file = self.api_token_file.clone().map(TokenFile::new);
-        Ok(client)
-    }
-
-    /// Whether the URL is the default, and nothing listens there.
-    pub fn is_unused_default(&self) -> bool {
-        self.url == SIDECAR_URL_DEFAULT && is_unused(SIDECAR_URL_DEFAULT)
-    }
-}
-
-/// Whether nothing listens at a default URL.
-pub fn is_unused(url: &str) -> bool {
-    std::net::TcpStream::connect(url.trim_start_matches("http://")).is_err()
-}
 
 /// The kind of server that a client expects at its URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,34 +81,6 @@ pub struct Client {
     cluster: Option<String>,
     /// How long the response to a `GET` may take.
     read_timeout: Duration,
-}
-
-/// The cluster to which a node refers for a lock.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
-pub struct ServingCluster {
-    pub cluster: String,
-    pub addresses: Vec<String>,
-}
-
-/// Why a request did not succeed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClientError {
-    /// There was no connection, so the server has not received the request.
-    NotConnected(String),
-    /// No response. The server may have processed the request all the same.
-    Unreachable(String),
-    /// The response is not from the expected kind of server: a wrong port, a proxy or another service.
-    WrongServer(String),
-    /// A problem document (RFC 9457).
-    Problem {
-        /// Such as `lock-held`.
-        code: String,
-        detail: String,
-        /// When the server suggests to try again.
-        retry_after: Option<Duration>,
-        /// Only with `wrong-cluster`.
-        served_by: Option<Box<ServingCluster>>,
-    },
 }
 
 impl Client {
@@ -199,6 +138,11 @@ impl Client {
             cluster: Some(cluster.to_owned()),
             ..self.clone()
         }
+    }
+
+    pub fn with_token_file(self, path: Option<PathBuf>) -> Self {
+        let token_file = path.map(TokenFile::new);
+        Self { token_file, ..self }
     }
 
     pub fn with_read_timeout(&self, read_timeout: Duration) -> Self {
@@ -557,63 +501,6 @@ fn root_cause(error: &reqwest::Error) -> io::Error {
     io::Error::new(kind, cause.to_string())
 }
 
-impl ClientError {
-    /// The code of the problem document, or an empty text.
-    pub fn code(&self) -> &str {
-        match self {
-            Self::NotConnected(_) | Self::Unreachable(_) | Self::WrongServer(_) => "",
-            Self::Problem { code, .. } => code,
-        }
-    }
-
-    pub fn retry_after(&self) -> Option<Duration> {
-        match self {
-            Self::NotConnected(_) | Self::Unreachable(_) | Self::WrongServer(_) => None,
-            Self::Problem { retry_after, .. } => *retry_after,
-        }
-    }
-
-    /// Whether no server can decide at the moment. A later attempt may succeed.
-    pub fn is_outage(&self) -> bool {
-        match self {
-            Self::NotConnected(_) | Self::Unreachable(_) => true,
-            Self::WrongServer(_) => false,
-            Self::Problem { code, .. } => matches!(
-                code.as_str(),
-                "no-quorum"
-                    | "core-unreachable"
-                    | "credentials-refused"
-                    | "delegate-unreachable"
-                    | "jeopardy"
-                    | "session-lost"
-                    | "draining"
-                    | "overloaded"
-                    | "partial-change"
-            ),
-        }
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        let outage = error.is_outage();
-        match error {
-            ClientError::NotConnected(text)
-            | ClientError::Unreachable(text)
-            | ClientError::WrongServer(text) => Self::unavailable(text),
-            ClientError::Problem { code, detail, .. } => {
-                let exit_code = match code.as_str() {
-                    _ if outage => exit::UNAVAILABLE,
-                    "not-ready" => exit::UNAVAILABLE,
-                    "invalid-request" => exit::USAGE,
-                    _ => exit::FAILED,
-                };
-                Self::new(exit_code, inert_text::escape(&format!("{code}: {detail}")))
-            }
-        }
-    }
-}
-
 async fn read_token(file: &TokenFile) -> Result<String, ClientError> {
     let token = file.read().await;
     token.map_err(|error| ClientError::Problem {
@@ -627,24 +514,4 @@ async fn read_token(file: &TokenFile) -> Result<String, ClientError> {
 /// Encodes a text as one segment of a path.
 pub fn encode_path_segment(text: &str) -> String {
     utf8_percent_encode(text, PATH_ENCODE_SET).to_string()
-}
-
-fn parse_problem(value: Value) -> Option<ClientError> {
-    #[derive(serde::Deserialize)]
-    struct ProblemDocument {
-        code: String,
-        detail: Option<String>,
-        title: Option<String>,
-        retry_after_ms: Option<u64>,
-        #[serde(flatten)]
-        served_by: Option<ServingCluster>,
-    }
-    let problem: ProblemDocument = serde_json::from_value(value).ok()?;
-    let detail = problem.detail.or(problem.title);
-    Some(ClientError::Problem {
-        code: problem.code,
-        detail: detail.unwrap_or_else(|| "no detail".to_owned()),
-        retry_after: problem.retry_after_ms.map(Duration::from_millis),
-        served_by: problem.served_by.map(Box::new),
-    })
 }

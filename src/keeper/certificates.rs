@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 
 use super::kubernetes::{Kind, Kubernetes, ListVersion, own_labels, text};
 use super::retry::ProblemLog;
-use crate::cli::exit::{self, Failure};
-use crate::tls::certificate_authority::{
+use sidelock_admin_client::exit::{self, Failure};
+use sidelock_tls::certificate_authority::{
     CertificateAuthority, Subject, days_left, names_issuer_key,
 };
 
@@ -297,8 +297,8 @@ fn parse_certificate(text: &str) -> Result<(String, Subject), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::chain::{Chain, Usage};
-    use crate::tls::pem::parse_certificates;
+    use sidelock_tls::chain::{Chain, Usage};
+    use sidelock_tls::pem::parse_certificates;
 
     #[test]
     fn an_authority_is_renewed_once_and_keeps_its_certificates_valid() {

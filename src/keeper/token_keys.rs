@@ -9,9 +9,9 @@ use tokio::time::sleep;
 use super::kubernetes::{Kind, Kubernetes, own_labels, parse, text};
 use super::retry::ProblemLog;
 use super::workload::WorkloadArgs;
-use crate::cli::exit::Failure;
-use crate::config::duration;
-use crate::platform::clock::{BootClock, Clock, Instant, unix_seconds};
+use sidelock_admin_client::exit::Failure;
+use sidelock_config::duration;
+use sidelock_platform::clock::{BootClock, Clock, Instant, unix_seconds};
 
 /// While the API servers are replaced one after the other, some do not publish the newest key yet.
 const ABSENT_KEY_RETENTION: Duration = Duration::from_secs(300);

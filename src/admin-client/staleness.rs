@@ -1,9 +1,11 @@
 //! Whether a response is current, and if not, how old it may be. `Staleness` describes only responses that are not current.
 
+use std::time::Duration;
+
 use reqwest::header::{AGE, HeaderMap};
 
-use super::print;
-use crate::views::freshness::UNKNOWN_AGE_MS;
+use sidelock_config::duration::HumanDuration;
+use sidelock_views::freshness::UNKNOWN_AGE_MS;
 
 /// How old a response that is not current may be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +48,7 @@ impl Staleness {
                 self.consistency
             );
         }
-        let age = print::format_millis(Some(self.age_ms));
+        let age = HumanDuration(Duration::from_millis(self.age_ms));
         format!("this answer is {}, at most {age} old", self.consistency)
     }
 }

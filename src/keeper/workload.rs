@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::kubernetes::{Kind, Kubernetes, ListVersion, text};
-use crate::cli::exit::Failure;
+use sidelock_admin_client::exit::Failure;
 
 /// Tells the keeper's pause from an operator's own `OnDelete`.
 pub const PAUSED_ANNOTATION: &str = "sidelock.dev/paused";

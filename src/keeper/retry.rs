@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use crate::cli::exit::{self, Failure};
-use crate::config::duration::HumanDuration;
-use crate::platform::clock::{BootClock, Clock, Instant};
+use sidelock_admin_client::exit::{self, Failure};
+use sidelock_config::duration::HumanDuration;
+use sidelock_platform::clock::{BootClock, Clock, Instant};
 
 /// Logs the problems of a step that is repeated, unless they stay the same.
 #[derive(Default)]

@@ -7,9 +7,9 @@ use super::kubernetes::{Kind, Kubernetes, text};
 use super::membership;
 use super::nodes::{NODES_MAX, Nodes};
 use super::workload::Workload;
-use crate::cli::exit::Failure;
-use crate::injector::quantity;
-use crate::views::cluster::ClusterStatusBody;
+use sidelock_admin_client::exit::Failure;
+use sidelock_injector::quantity;
+use sidelock_views::cluster::ClusterStatusBody;
 
 #[derive(Debug, clap::Args)]
 pub struct VolumeArgs {

@@ -3,29 +3,20 @@
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use crate::cli::answers;
-use crate::cli::client::Client;
-use crate::cli::exit::Failure;
-use crate::cli::operator::core_endpoint::CoreEndpoint;
-use crate::cli::tls_args::TlsArgs;
-use crate::views::cluster::ClusterStatusBody;
+use sidelock_admin_client::exit::Failure;
+use sidelock_admin_client::{Client, ServerKind, parse};
+use sidelock_tls::credentials::{CredentialFiles, Credentials};
+use sidelock_views::cluster::ClusterStatusBody;
 
 /// As in the Helm chart.
 pub const NODES_MAX: u16 = 9;
 const ORDINAL: &str = "{ordinal}";
 
-#[derive(Debug, clap::Args)]
 pub struct Nodes {
-    /// Operator address of each node, with `{ordinal}` for the number of its pod, such as https://core-{ordinal}.nodes:5627
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "SIDELOCK_KEEPER_NODE_URL",
-        global = true
-    )]
-    node_url: Option<String>,
-    #[command(flatten)]
-    tls: TlsArgs,
+    scheme: String,
+    /// `HOST:PORT`, with [`ORDINAL`] in it.
+    template: String,
+    credential_files: Option<CredentialFiles>,
 }
 
 /// A node, and its view of the cluster.
@@ -35,14 +26,36 @@ pub struct Node {
 }
 
 impl Nodes {
+    /// `url` is the value of `--node-url`.
+    pub fn new(
+        url: Option<&str>,
+        credential_files: Option<CredentialFiles>,
+    ) -> Result<Self, Failure> {
+        let url = url.filter(|url| url.contains(ORDINAL));
+        let parts = url.and_then(|url| url.trim_end_matches('/').split_once("://"));
+        let (scheme, template) = parts.ok_or_else(|| {
+            Failure::usage("pass --node-url, such as https://core-{ordinal}.nodes:5627")
+        })?;
+        Ok(Self {
+            scheme: scheme.to_owned(),
+            template: template.to_owned(),
+            credential_files,
+        })
+    }
+
     /// Reads the certificates anew: they may have been renewed, or have not existed when the keeper started.
     pub async fn ask(&self, node: u16) -> Result<Node, Failure> {
-        let (scheme, address) = (self.template()?.0, self.address(node)?);
-        let loaded = self.tls.load_credentials();
-        loaded.map_err(|error| Failure::unavailable(format!("no certificate yet: {error}")))?;
-        let client =
-            CoreEndpoint::new(format!("{scheme}://{address}"), self.tls.clone()).client()?;
-        let status: ClusterStatusBody = answers::parse(&client.get("/v1/cluster").await?)?;
+        let address = self.address(node);
+        let loaded = self.credential_files.as_ref().map(Credentials::load);
+        let credentials = loaded
+            .transpose()
+            .map_err(|error| Failure::unavailable(format!("no certificate yet: {error}")))?;
+        let client = Client::new(
+            &self.url_at(&address),
+            ServerKind::Core,
+            credentials.as_ref(),
+        )?;
+        let status: ClusterStatusBody = parse(&client.get("/v1/cluster").await?)?;
         match status.node == node {
             true => Ok(Node { client, status }),
             // DNS may still have the address of an earlier pod.
@@ -76,22 +89,12 @@ impl Nodes {
     }
 
     /// `HOST:PORT` of a node.
-    pub fn address(&self, node: u16) -> Result<String, Failure> {
-        Ok(self.template()?.1.replace(ORDINAL, &(node - 1).to_string()))
+    pub fn address(&self, node: u16) -> String {
+        self.template.replace(ORDINAL, &(node - 1).to_string())
     }
 
-    /// A node of another cluster, with the same credentials.
-    pub fn endpoint_at(&self, address: &str) -> Result<CoreEndpoint, Failure> {
-        let url = format!("{}://{address}", self.template()?.0);
-        Ok(CoreEndpoint::new(url, self.tls.clone()))
-    }
-
-    /// The scheme and the address of `--node-url`.
-    pub fn template(&self) -> Result<(&str, &str), Failure> {
-        let url = self.node_url.as_deref().filter(|url| url.contains(ORDINAL));
-        let parts = url.and_then(|url| url.trim_end_matches('/').split_once("://"));
-        parts.ok_or_else(|| {
-            Failure::usage("pass --node-url, such as https://core-{ordinal}.nodes:5627")
-        })
+    /// The URL of a node of any cluster.
+    pub fn url_at(&self, address: &str) -> String {
+        format!("{}://{address}", self.scheme)
     }
 }

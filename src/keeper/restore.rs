@@ -6,14 +6,13 @@ use futures::future::join_all;
 
 use super::nodes::{Node, Nodes};
 use super::retry::Deadline;
-use crate::cli::exit::Failure;
-use crate::cli::operator::backup_directory::BackupDirectory;
-use crate::views::backup::RESTORE_PATH;
+use sidelock_admin_client::exit::Failure;
+use sidelock_views::backup::RESTORE_PATH;
 
 /// Returns when a node leads.
 pub async fn run(
     nodes: &Nodes,
-    path: &Path,
+    choose_backup: impl Fn() -> Result<PathBuf, Failure>,
     replicas: u16,
     deadline: &Deadline,
 ) -> Result<(), Failure> {
@@ -36,7 +35,7 @@ pub async fn run(
             .iter()
             .filter(|node| node.status.awaits_backup == Some(true))
         {
-            let file = sent.clone().map_or_else(|| choose_backup(path), Ok)?;
+            let file = sent.clone().map_or_else(&choose_backup, Ok)?;
             send(node, sent.insert(file)).await?;
         }
         // The notices are from before this attempt has sent anything.
@@ -66,20 +65,6 @@ fn check_empty(node: &Node) -> Result<(), Failure> {
     }
 }
 
-fn choose_backup(path: &Path) -> Result<PathBuf, Failure> {
-    if !path.is_dir() {
-        return Ok(path.to_owned());
-    }
-    let backups = BackupDirectory::new(path).backups();
-    let newest = backups.map_err(|error| unusable(path, &error))?.pop();
-    newest.ok_or_else(|| {
-        unusable(
-            path,
-            &"no file is named sidelock-TIME.backup: name the backup itself",
-        )
-    })
-}
-
 async fn send(node: &Node, path: &Path) -> Result<(), Failure> {
     let file = tokio::fs::File::open(path).await;
     let file = file.map_err(|error| unusable(path, &error))?;
@@ -99,6 +84,7 @@ async fn send(node: &Node, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unusable(path: &Path, problem: &dyn std::fmt::Display) -> Failure {
+/// A backup that no further attempt can read.
+pub fn unusable(path: &Path, problem: &dyn std::fmt::Display) -> Failure {
     Failure::usage(format!("{}: {problem}", path.display()))
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::Value;
 
-use super::nodes::best_node;
-use crate::cli::client::{Client, ClientError, REQUEST_TIMEOUT};
-use crate::cli::staleness::Staleness;
+use crate::client::{Client, REQUEST_TIMEOUT};
+use crate::cluster::best_node;
+use crate::error::ClientError;
+use crate::staleness::Staleness;
 
 /// During a move, two clusters name each other. With the pauses, a request waits for about 5 s.
 const HOPS_MAX: u32 = 32;

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -11,8 +12,11 @@ use http::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, LOCATION};
 use reqwest::{Method, StatusCode};
-use serde_json::Value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
+use super::answer::parse;
 use super::connection_advice;
 use super::error::{ClientError, parse_problem};
 use super::exit::{self, Failure};
@@ -21,7 +25,7 @@ use sidelock_config::address;
 use sidelock_config::token_file::TokenFile;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::http_client;
-use sidelock_views::fleet::directory::CLUSTER_HEADER;
+use sidelock_views::fleet::directory::{CLUSTER_HEADER, OPERATOR_HEADER};
 
 pub const SIDECAR_URL_DEFAULT: &str = "http://127.0.0.1:5625";
 /// Sidecars send this header with every response. No other server sends it.
@@ -52,7 +56,9 @@ const NOT_HTTP: io::ErrorKind = io::ErrorKind::InvalidData;
 pub enum ServerKind {
     Sidecar,
     Core,
-    /// Either of them.
+    /// A node that another node calls. Errors give no advice about options of the command line.
+    Peer,
+    /// A sidecar or a node.
     Any,
 }
 
@@ -61,6 +67,7 @@ impl fmt::Display for ServerKind {
         f.write_str(match self {
             Self::Sidecar => "sidecar",
             Self::Core => "core",
+            Self::Peer => "node",
             Self::Any => "server",
         })
     }
@@ -79,6 +86,8 @@ pub struct Client {
     is_anonymous: bool,
     /// See [`Self::only_for`].
     cluster: Option<String>,
+    /// See [`Self::for_peers`].
+    operator: Option<Arc<str>>,
     /// How long the response to a `GET` may take.
     read_timeout: Duration,
 }
@@ -97,10 +106,7 @@ impl Client {
             None => http_client::plaintext(),
         };
         let builder = builder.redirect(reqwest::redirect::Policy::none());
-        let scheme = match credentials {
-            Some(_) => "https://",
-            None => "http://",
-        };
+        let scheme = scheme(credentials);
         let url = &address::complete_url(url, scheme);
         let (builder, base_url) = match url.strip_prefix("unix:") {
             Some(path) => {
@@ -128,8 +134,19 @@ impl Client {
             token_file: None,
             is_anonymous: credentials.is_some_and(|it| it.identity().is_none()),
             cluster: None,
+            operator: None,
             read_timeout: REQUEST_TIMEOUT,
         })
+    }
+
+    /// The client with which a node forwards the change of an operator. It gets its addresses from [`Self::at_each`].
+    pub fn for_peers(
+        credentials: Option<&Credentials>,
+        operator: Option<Arc<str>>,
+    ) -> Result<Self, Failure> {
+        let url = format!("{}peer.invalid", scheme(credentials));
+        let client = Self::new(&url, ServerKind::Peer, credentials)?;
+        Ok(Self { operator, ..client })
     }
 
     /// Nodes forward no change of this client, and refuse its requests if they belong to another cluster.
@@ -165,7 +182,10 @@ impl Client {
     }
 
     fn prepare(&self, method: Method, url: String) -> reqwest::RequestBuilder {
-        let request = self.http.request(method, url);
+        let mut request = self.http.request(method, url);
+        if let Some(operator) = &self.operator {
+            request = request.header(OPERATOR_HEADER, operator.as_bytes());
+        }
         match &self.cluster {
             Some(cluster) => request.header(CLUSTER_HEADER, cluster),
             None => request,
@@ -179,6 +199,16 @@ impl Client {
 
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
         self.request(Method::GET, path, None, self.read_timeout)
+            .await
+    }
+
+    /// Like [`Self::get`], for a type that owns its data.
+    pub async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        parse(&self.get(path).await?)
+    }
+
+    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
+        self.request(Method::POST, path, Some(&json!(body)), REQUEST_TIMEOUT)
             .await
     }
 
@@ -342,7 +372,7 @@ impl Client {
     fn is_expected_server(&self, headers: &HeaderMap) -> bool {
         match self.server_kind {
             ServerKind::Sidecar => headers.contains_key(SIDECAR_HEADER),
-            ServerKind::Core => !headers.contains_key(SIDECAR_HEADER),
+            ServerKind::Core | ServerKind::Peer => !headers.contains_key(SIDECAR_HEADER),
             ServerKind::Any => true,
         }
     }
@@ -412,7 +442,7 @@ impl Client {
             ServerKind::Core => {
                 "; use the operator address of a node, usually with port 5627 (--core-url, SIDELOCK_CORE_URL)"
             }
-            ServerKind::Any => "",
+            ServerKind::Peer | ServerKind::Any => "",
         };
         ClientError::WrongServer(format!(
             "{url} is not a {kind}: unexpected response ({response}){hint}"
@@ -443,11 +473,15 @@ impl Client {
             }
             _ => None,
         });
-        match advice {
+        match advice.filter(|_| kind != ServerKind::Peer) {
             Some(advice) => format!("{text}; {advice}"),
             None => text,
         }
     }
+}
+
+fn scheme(credentials: Option<&Credentials>) -> &'static str {
+    credentials.map_or("http://", |_| "https://")
 }
 
 /// Explains which URL or which TLS options would fit.

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::exit::{self, Failure};
 use sidelock_config::inert_text;
+use sidelock_views::problem::ProblemCode;
 
 /// The cluster to which a node refers for a lock.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
@@ -51,6 +52,19 @@ impl ClientError {
         }
     }
 
+    /// Whether the server has refused the request, and would do so again.
+    pub fn is_refusal(&self) -> bool {
+        let mut codes = ProblemCode::SIDECAR
+            .iter()
+            .chain(ProblemCode::OTHER_SERVERS);
+        codes.any(|it| it.as_str() == self.code() && it.status().is_client_error())
+    }
+
+    /// Whether another node may be able to answer, or this one later.
+    pub fn is_node_unavailable(&self) -> bool {
+        self.is_outage() || self.code() == "not-ready"
+    }
+
     /// Whether no server can decide at the moment. A later attempt may succeed.
     pub fn is_outage(&self) -> bool {
         match self {
@@ -74,7 +88,7 @@ impl ClientError {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        let outage = error.is_outage();
+        let outage = error.is_node_unavailable();
         match error {
             ClientError::NotConnected(text)
             | ClientError::Unreachable(text)
@@ -82,7 +96,6 @@ impl From<ClientError> for Failure {
             ClientError::Problem { code, detail, .. } => {
                 let exit_code = match code.as_str() {
                     _ if outage => exit::UNAVAILABLE,
-                    "not-ready" => exit::UNAVAILABLE,
                     "invalid-request" => exit::USAGE,
                     _ => exit::FAILED,
                 };

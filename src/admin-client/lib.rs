@@ -1,5 +1,5 @@
 //! The HTTP client of the command line, the keeper and the nodes. [`Client`] calls one server, `cluster` chooses among the
-//! nodes of a cluster, and `lock_client` follows a lock to its cluster.
+//! nodes of a cluster, `fleet` calls all clusters, and `lock_client` follows a lock to its cluster.
 
 mod answer;
 mod client;
@@ -7,6 +7,7 @@ pub mod cluster;
 mod connection_advice;
 mod error;
 pub mod exit;
+pub mod fleet;
 pub mod lock_client;
 pub mod staleness;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
+use serde::Serialize;
 use serde_json::Value;
 
-use crate::client::{Client, REQUEST_TIMEOUT};
-use crate::cluster::best_node;
+use crate::client::Client;
+use crate::cluster::ClusterClient;
 use crate::error::ClientError;
 use crate::staleness::Staleness;
 
@@ -39,12 +39,8 @@ impl LockClient {
         }
     }
 
-    pub async fn post(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
-        let post = async |server: &Client| {
-            server
-                .request(Method::POST, path, Some(body), REQUEST_TIMEOUT)
-                .await
-        };
+    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
+        let post = async |server: &Client| server.post(path, body).await;
         match self {
             Self::Sidecar(sidecar) => post(sidecar).await,
             Self::Node(node) => follow(node, post).await,
@@ -58,7 +54,7 @@ async fn read_newest(node: &Client, path: &str) -> Result<(Value, Option<Stalene
     let separator = if path.contains('?') { '&' } else { '?' };
     let newest = format!("{path}{separator}consistency=linearizable");
     match node.get_with_staleness(&newest).await {
-        Err(error) if error.is_outage() || error.code() == "not-ready" => {
+        Err(error) if error.is_node_unavailable() => {
             let cached = format!("{path}{separator}consistency=cached");
             node.get_with_staleness(&cached).await
         }
@@ -102,8 +98,8 @@ async fn follow<T>(
             return answer;
         };
         tokio::time::sleep(HOP_PAUSE * hop).await;
-        let nodes = first.only_for(&next.cluster).at_each(&next.addresses);
-        answer = match best_node(&nodes).await {
+        let cluster = ClusterClient::member(first, &next.cluster, &next.addresses);
+        answer = match cluster.node().await {
             Ok(node) => request(&node).await,
             Err(error) => Err(error),
         };

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-pub use crate::admin_client::exit::{FAILED, Failure, UNAVAILABLE, USAGE};
+pub use crate::admin_client::exit::{FAILED, Failure, USAGE};
 use crate::config::inert_text::escape_lines;
 use crate::telemetry::logging::output::STDERR;
 

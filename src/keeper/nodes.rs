@@ -4,7 +4,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use sidelock_admin_client::exit::Failure;
-use sidelock_admin_client::{Client, ServerKind, parse};
+use sidelock_admin_client::{Client, ServerKind};
 use sidelock_tls::credentials::{CredentialFiles, Credentials};
 use sidelock_views::cluster::ClusterStatusBody;
 
@@ -55,7 +55,7 @@ impl Nodes {
             ServerKind::Core,
             credentials.as_ref(),
         )?;
-        let status: ClusterStatusBody = parse(&client.get("/v1/cluster").await?)?;
+        let status: ClusterStatusBody = client.read("/v1/cluster").await?;
         match status.node == node {
             true => Ok(Node { client, status }),
             // DNS may still have the address of an earlier pod.

@@ -14,7 +14,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("config", ""),
     (
         "core",
-        "config http leader platform queries telemetry timers tls ui views wire",
+        "admin-client config http leader platform queries telemetry timers tls ui views wire",
     ),
     ("fleet", "views"),
     ("http", "config platform queries tls views"),

@@ -306,7 +306,8 @@ async fn leave_fleet(cluster: &TestCluster, before: &Table) -> Result<(), String
         LOCKS,
         first_durable_lock(before).map_or(LOCKS, LockName::as_str),
     ];
-    for (method, path, body) in stand_alone(&fleet, cluster.addresses(), &locks) {
+    for change in stand_alone(&fleet, cluster.addresses(), &locks) {
+        let (method, path, body) = change.to_request();
         call(cluster, method, &path, Some(body)).await?;
     }
     Ok(())

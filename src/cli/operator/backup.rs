@@ -13,7 +13,8 @@ use super::backup_directory::{BackupDirectory, move_durably, unconfirmed_path};
 use super::backup_download::{download, download_to_file};
 use super::core_endpoint::CoreEndpoint;
 use super::routing::coverage::note_other_backups;
-use super::routing::targets::{Target, Targets, note_other_clusters};
+use super::routing::targets::{Targets, note_other_clusters};
+use crate::admin_client::cluster::ClusterClient;
 use crate::admin_client::{Client, encode_path_segment};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
@@ -84,10 +85,10 @@ async fn back_up_fleet(node: &Client, out: &Path, keep: Option<NonZeroUsize>) ->
     }
     let targets = Targets::for_reads(node, None).await?;
     let (mut missing, mut exit_code) = (targets.left_out.clone(), exit::FAILED);
-    for target in targets.all() {
-        if let Err(failure) = back_up_member(target, out, keep).await {
-            print::note(&format!("cluster {}: {}", target.name, failure.message));
-            missing.push(target.name.clone());
+    for (name, cluster) in &targets.covered.clusters {
+        if let Err(failure) = back_up_member(name, cluster, out, keep).await {
+            print::note(&format!("cluster {name}: {}", failure.message));
+            missing.push(name.clone());
             exit_code = failure.exit_code;
         }
     }
@@ -100,10 +101,15 @@ async fn back_up_fleet(node: &Client, out: &Path, keep: Option<NonZeroUsize>) ->
     }
 }
 
-async fn back_up_member(target: &Target, out: &Path, keep: Option<NonZeroUsize>) -> CommandResult {
+async fn back_up_member(
+    name: &str,
+    cluster: &ClusterClient,
+    out: &Path,
+    keep: Option<NonZeroUsize>,
+) -> CommandResult {
     // The name comes from the network. Encoding changes no valid one.
-    let name = encode_path_segment(&target.name).replace('.', "%2E");
-    let client = target.client().await?;
+    let name = encode_path_segment(name).replace('.', "%2E");
+    let client = cluster.node().await?;
     let directory = keep.map_or_else(|| out.to_owned(), |_| out.join(&name));
     if !directory.is_dir() {
         private_files::create_dir(&directory).map_err(|error| {

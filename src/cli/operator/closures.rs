@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::core_endpoint::CoreEndpoint;
 use super::routing::targets::{ClusterChoice, Targets, note_other_clusters};
-use crate::admin_client::{Client, REQUEST_TIMEOUT, encode_path_segment};
+use crate::admin_client::{Client, encode_path_segment};
 use crate::cli::answers::{self, Page};
 use crate::cli::exit::{CommandResult, Failure, OK};
 use crate::cli::layout;
@@ -76,14 +75,11 @@ pub async fn close(args: CloseArgs) -> CommandResult {
     if args.force {
         body["force"] = true.into(); // nodes of earlier releases refuse the field
     }
-    let close = async |node: &Client| {
-        let sent = node.request(Method::POST, "/v1/closures", Some(&body), REQUEST_TIMEOUT);
-        sent.await.map_err(Failure::from)
-    };
-    targets.change(close).await?;
+    let close = async |node: Client| Ok(node.post("/v1/closures", &body).await?);
+    targets.covered.change_all(close).await?;
     let mut names = Vec::new();
-    let wait = async |node: &Client| wait_until_free(node, prefix).await;
-    for (name, result) in targets.ask(wait).await {
+    let wait = async |node| wait_until_free(&node, prefix).await;
+    for (name, result) in targets.covered.ask_all(wait).await {
         if let Err(Failure { exit_code, message }) = result {
             let text =
                 format!("{prefix} is closed, but cluster {name} may still have holders: {message}");
@@ -115,9 +111,9 @@ async fn wait_until_free(node: &Client, prefix: &str) -> Result<(), Failure> {
 }
 
 async fn print_holders(targets: &Targets, prefix: &str) -> CommandResult {
-    let count = async |node: &Client| count_held(node, prefix, u64::MAX).await;
+    let count = async |node| count_held(&node, prefix, u64::MAX).await;
     let (mut locks, mut rows) = (0, Vec::new());
-    for (cluster, held) in targets.ask(count).await {
+    for (cluster, held) in targets.covered.ask_all(count).await {
         let held = held?;
         locks += held.locks;
         let cluster = if targets.is_fleet() { &cluster } else { "" };
@@ -177,10 +173,8 @@ pub async fn open(args: OpenArgs) -> CommandResult {
         node.delete(&path).await?;
         note_other_clusters(&node, "each restore has a quarantine of its own").await;
     } else {
-        Targets::for_changes(&node, only)
-            .await?
-            .delete(&path)
-            .await?;
+        let targets = Targets::for_changes(&node, only).await?;
+        targets.covered.delete(&path).await?;
     }
     Ok(OK)
 }

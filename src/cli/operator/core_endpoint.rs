@@ -38,6 +38,10 @@ impl CoreEndpoint {
         Client::new(&url, ServerKind::Core, credentials.as_ref())
     }
 
+    pub fn clients_for(&self, addresses: &[String]) -> Result<Vec<Client>, Failure> {
+        addresses.iter().map(|it| self.client_for(it)).collect()
+    }
+
     pub fn client(&self) -> Result<Client, Failure> {
         let credentials = self.tls.load_credentials()?;
         // Without its scheme, the default gets the one that fits the credentials.

@@ -7,7 +7,8 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use super::routing::coverage::{missing_clusters, note_missing};
-use super::routing::targets::{Target, Targets};
+use super::routing::targets::Targets;
+use crate::admin_client::cluster::ClusterClient;
 use crate::admin_client::lock_client::LockClient;
 use crate::admin_client::{Client, ClientError, encode_path_segment};
 use crate::cli::answers::{self, HistoryRecord, ModeReport, Page};
@@ -42,12 +43,13 @@ impl HistoryReader {
                 (vec![Source::Sidecar(sidecar, name)], Vec::new())
             }
             (LockClient::Node(node), Some(name)) => {
-                let target = Targets::for_reads(&node, None).await?.named(&name)?;
-                (vec![Source::Nodes(target)], Vec::new())
+                let cluster = Targets::for_reads(&node, None).await?.named(&name)?;
+                (vec![Source::Nodes(name, cluster)], Vec::new())
             }
             (LockClient::Node(node), None) => {
                 let targets = Targets::for_lists(&node).await?;
-                let sources = targets.all().iter().cloned().map(Source::Nodes).collect();
+                let clusters = targets.covered.clusters.into_iter();
+                let sources = clusters.map(|(name, it)| Source::Nodes(name, it)).collect();
                 (sources, targets.left_out)
             }
         };
@@ -172,14 +174,14 @@ async fn uses_several_clusters(sidecar: &Client) -> bool {
 enum Source {
     /// Without a name, the cluster whose nodes the sidecar was given.
     Sidecar(Client, Option<String>),
-    Nodes(Target),
+    Nodes(String, ClusterClient),
 }
 
 impl Source {
     fn name(&self) -> Option<&String> {
         match self {
             Self::Sidecar(_, name) => name.as_ref(),
-            Self::Nodes(target) => Some(&target.name),
+            Self::Nodes(name, _) => Some(name),
         }
     }
 }
@@ -251,7 +253,7 @@ impl ClusterHistory {
                 }
                 LockClient::Sidecar(sidecar.clone())
             }
-            Source::Nodes(target) => LockClient::Node(target.client().await?),
+            Source::Nodes(_, cluster) => LockClient::Node(cluster.node().await?),
         };
         let (page, staleness) = client.get_page(&path).await?;
         match staleness {

@@ -91,22 +91,14 @@ async fn fetch_from_clusters(
     limit: usize,
 ) -> Result<FetchedPages, Failure> {
     let targets = Targets::for_lists(node).await?;
-    let fetch =
-        async |node: &Client| fetch_pages(&LockClient::Node(node.clone()), path, limit).await;
-    let results = targets.ask(fetch).await;
-    let has_answer = results.iter().any(|(_, result)| result.is_ok());
+    let fetch = async |node| fetch_pages(&node, path, limit).await;
+    let (parts, missing) = targets.gather(fetch).await?;
     let mut all = FetchedPages::default();
-    all.list.missing = targets.left_out;
-    for (cluster, result) in results {
-        match result {
-            Ok(pages) => {
-                all.list.items.extend(pages.list.items);
-                all.oldest = Staleness::older(all.oldest, pages.oldest);
-                all.has_more |= pages.has_more;
-            }
-            Err(failure) if has_answer => all.list.add_missing(cluster, &failure.message),
-            Err(failure) => return Err(failure),
-        }
+    all.list.missing = missing;
+    for (_, pages) in parts {
+        all.list.items.extend(pages.list.items);
+        all.oldest = Staleness::older(all.oldest, pages.oldest);
+        all.has_more |= pages.has_more;
     }
     let items = &mut all.list.items;
     items.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));

@@ -13,6 +13,7 @@ use super::policy_warnings::{
 };
 use super::routing::coverage::note_missing;
 use super::routing::targets::{ClusterChoice, Targets};
+use crate::admin_client::fleet::allow_absent;
 use crate::admin_client::{Client, REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::answers;
 use crate::cli::exit::{self, CommandResult, Failure};
@@ -95,7 +96,7 @@ pub async fn run(args: Args) -> CommandResult {
         Command::Delete { prefix } => {
             print::warn_of_prefix(&prefix);
             let targets = Targets::for_changes(&node, only).await?;
-            targets.delete(&policy_path(&prefix)).await?;
+            targets.covered.delete(&policy_path(&prefix)).await?;
             Ok(exit::OK)
         }
     }
@@ -103,11 +104,9 @@ pub async fn run(args: Args) -> CommandResult {
 
 /// Returns the answer of the first cluster, and notes each cluster for which it does not hold.
 async fn read(node: &Client, only: Option<&str>, path: &str) -> Result<Value, Failure> {
-    let get = async |node: &Client| match node.get(path).await {
-        Err(error) if error.code() != "not-found" => Err(Failure::from(error)),
-        answer => Ok(answer),
-    };
-    let mut results = Targets::for_reads(node, only).await?.ask(get).await;
+    let get = async |node: Client| allow_absent(node.get(path).await);
+    let targets = Targets::for_reads(node, only).await?;
+    let mut results = targets.covered.ask_all(get).await;
     let first = results.remove(0).1?;
     for (cluster, result) in results {
         match result {
@@ -161,12 +160,12 @@ pub async fn apply(node: &Client, only: Option<&str>, file: &Path, dry_run: bool
     if targets.is_fleet() {
         warn_of_cluster_limits(&wanted);
     }
-    let apply = async |node: &Client| apply_to_cluster(node, &wanted, dry_run).await;
+    let apply = async |node| apply_to_cluster(&node, &wanted, dry_run).await;
     if !dry_run {
-        return print_changes(&targets.change(apply).await?);
+        return print_changes(&targets.covered.change_all(apply).await?);
     }
     let mut changes = Vec::new();
-    for (cluster, result) in targets.ask(apply).await {
+    for (cluster, result) in targets.covered.ask_all(apply).await {
         match result {
             Err(Failure { exit_code, message }) if targets.is_fleet() => {
                 return Err(Failure::new(

@@ -7,7 +7,6 @@ use tokio::sync::watch;
 
 use crate::admin_client::Client;
 use crate::admin_client::cluster::best_node;
-use crate::cli::answers;
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::views::cluster::ClusterStatusBody;
 
@@ -70,5 +69,5 @@ impl<'a> LeaderTracker<'a> {
 }
 
 async fn read_status(node: &Client) -> Option<ClusterStatusBody> {
-    answers::parse(&node.get("/v1/cluster").await.ok()?).ok()
+    node.read("/v1/cluster").await.ok()
 }

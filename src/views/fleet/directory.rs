@@ -10,6 +10,8 @@ use sidelock_table::Table;
 
 /// Limits a request to the cluster with this name.
 pub const CLUSTER_HEADER: &str = "sidelock-cluster";
+/// The identity for which a node forwards a change.
+pub const OPERATOR_HEADER: &str = "sidelock-operator";
 /// The clusters that a response does not cover, separated by commas.
 pub const MISSING_HEADER: &str = "sidelock-missing-clusters";
 /// The same as a list in the body.
@@ -62,14 +64,4 @@ impl FleetDirectory {
 /// The clusters whose locks are not in this table.
 pub fn other_clusters(table: &Table) -> Vec<String> {
     FleetDirectory::new(table, "").other_names()
-}
-
-/// Explains a change that has not reached all clusters. `failed` has their names with the reasons.
-pub fn partial_change_text(reached: &[String], failed: &[(String, String)]) -> String {
-    let failed = failed.iter().map(|(name, why)| format!("{name} ({why})"));
-    format!(
-        "the change is in force in {}, but not confirmed by {}; repeat it to finish",
-        reached.join(", "),
-        failed.collect::<Vec<_>>().join(", ")
-    )
 }

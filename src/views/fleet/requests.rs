@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use http::Method;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::body::{ClusterBody, SlotRange, parse_cluster_name};
@@ -82,6 +84,17 @@ impl FleetChange {
         match self {
             Self::Update(body) => &body.name,
             Self::Open { body, .. } => &body.cluster,
+        }
+    }
+
+    /// The method, the path and the body.
+    pub fn to_request(&self) -> (Method, String, Value) {
+        match self {
+            Self::Update(body) => (Method::PUT, "/v1/fleet".to_owned(), json!(body)),
+            Self::Open { slot, body } => {
+                let path = format!("/v1/fleet/slots/{slot}/open");
+                (Method::POST, path, json!(body))
+            }
         }
     }
 

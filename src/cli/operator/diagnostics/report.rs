@@ -69,20 +69,14 @@ impl Report {
 
 async fn fetch_from_clusters(node: &Client, path: &str) -> Result<Value, Failure> {
     let targets = Targets::for_lists(node).await?;
-    let fetch = async |node: &Client| Ok(LockClient::Node(node.clone()).get_page(path).await?.0);
-    let results = targets.ask(fetch).await;
-    let has_answer = results.iter().any(|(_, result)| result.is_ok());
-    let (mut all, mut missing) = (json!({}), targets.left_out.clone());
-    for (cluster, result) in results {
-        match result {
-            Ok(body) if !targets.is_fleet() => return Ok(body),
-            Ok(body) => merge(&mut all, &body, &cluster),
-            Err(failure) if !has_answer => return Err(failure),
-            Err(failure) => {
-                note_missing(&cluster, &failure.message);
-                missing.push(cluster);
-            }
-        }
+    let fetch = async |node: LockClient| Ok(node.get_page(path).await?.0);
+    let (mut parts, missing) = targets.gather(fetch).await?;
+    if !targets.is_fleet() {
+        return Ok(parts.remove(0).1);
+    }
+    let mut all = json!({});
+    for (cluster, body) in &parts {
+        merge(&mut all, body, cluster);
     }
     if !missing.is_empty() {
         all[MISSING_FIELD] = missing.into();

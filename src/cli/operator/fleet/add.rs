@@ -1,6 +1,6 @@
 //! `sidelock fleet add`: a new cluster joins, or a restored one comes back. Repeating it renews what the clusters know of each other.
 
-use super::clusters::{Cluster, ClusterClient, Clusters, ONLY_CLUSTER, restored_hint};
+use super::clusters::{Cluster, Clusters, ONLY_CLUSTER, restored_hint};
 use super::options::NamedCluster;
 use super::rules;
 use crate::cli::exit::{self, CommandResult, Failure};
@@ -18,9 +18,7 @@ pub async fn run(
     new: NamedCluster,
     own_name: Option<String>,
 ) -> CommandResult {
-    let client = ClusterClient::new(core, &new.addresses)?;
-    let body: FleetBody = client.get("/v1/fleet").await?;
-    let added = Cluster { client, body };
+    let added = Cluster::load(core, &new.addresses).await?;
     let is_restored = is_restored_as(&added.body, &new.name);
     let mut others = load_others(core, &new.name, &added.body).await?;
     name_first_cluster(&mut others, own_name, &new.name)?;

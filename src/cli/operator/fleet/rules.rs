@@ -8,7 +8,8 @@ use reqwest::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::clusters::{ClusterClient, Clusters};
+use super::clusters::Clusters;
+use crate::admin_client::cluster::ClusterClient;
 use crate::admin_client::{REQUEST_TIMEOUT, encode_path_segment};
 use crate::cli::answers::{self, Page, PrefixRule};
 use crate::cli::exit::{self, Failure};

@@ -1,20 +1,18 @@
-//! The clusters that a command covers, and reads and changes at all of them.
+//! The clusters that a command covers.
 
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
-
 use super::coverage::note_missing;
-use crate::admin_client::cluster::best_node;
+use crate::admin_client::cluster::ClusterClient;
+use crate::admin_client::fleet::{ByCluster, FleetClient};
+use crate::admin_client::lock_client::LockClient;
 use crate::admin_client::{Client, ClientError};
 use crate::cli::answers;
-use crate::cli::exit::{self, Failure};
+use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::table::fleet::placement::FIRST_CLUSTER;
-use crate::views::fleet::directory::{FleetDirectory, partial_change_text};
+use crate::views::fleet::directory::FleetDirectory;
 
-/// How many clusters are called at once. Each takes a connection to each of its nodes.
-const CONCURRENT_CLUSTERS_MAX: usize = 32;
 /// How long a list waits for each answer of another cluster. It asks twice: the leader, and then any node.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -25,21 +23,9 @@ pub struct ClusterChoice {
     pub only_cluster: Option<String>,
 }
 
-#[derive(Clone)]
-pub struct Target {
-    pub name: String,
-    nodes: Vec<Client>,
-}
-
-impl Target {
-    pub async fn client(&self) -> Result<Client, ClientError> {
-        best_node(&self.nodes).await
-    }
-}
-
 pub struct Targets {
     /// Never empty. The cluster at --core-url comes first.
-    covered: Vec<Target>,
+    pub covered: FleetClient,
     /// The other clusters of the fleet.
     pub left_out: Vec<String>,
 }
@@ -60,9 +46,8 @@ impl Targets {
     /// All clusters, for a list that can name those that it lacks. So a cluster that hangs does not hold it up for long.
     pub async fn for_lists(node: &Client) -> Result<Self, Failure> {
         let mut targets = Self::for_reads(node, None).await?;
-        let others = targets.covered.iter_mut().skip(1);
-        for node in others.flat_map(|target| &mut target.nodes) {
-            *node = node.with_read_timeout(LIST_TIMEOUT);
+        for (_, other) in targets.covered.clusters.iter_mut().skip(1) {
+            other.set_read_timeout(LIST_TIMEOUT);
         }
         Ok(targets)
     }
@@ -73,91 +58,66 @@ impl Targets {
     }
 
     fn new(node: &Client, directory: &FleetDirectory, only: Option<&str>) -> Result<Self, Failure> {
-        let mut all = all_clusters(node, directory);
-        let own = all[0].name.clone();
+        let mut covered = FleetClient::others(node, directory);
+        // The operator may reach this cluster only at --core-url, for example through a tunnel.
+        let (own, node) = match &directory.name {
+            Some(name) => (name.as_str(), node.only_for(name)),
+            None => (FIRST_CLUSTER, node.clone()),
+        };
+        let first = (own.to_owned(), ClusterClient::new(vec![node]));
+        covered.clusters.insert(0, first);
+        let left_out = Vec::new();
+        let mut targets = Self { covered, left_out };
         let (only, reason) = match only {
             Some(only) => (only, "--only-cluster names another one"),
             None if directory.is_detached() => (
-                own.as_str(),
+                own,
                 "the cluster at --core-url was removed from the fleet, or restored and not added again",
             ),
-            None => {
-                return Ok(Self {
-                    covered: all,
-                    left_out: Vec::new(),
-                });
-            }
+            None => return Ok(targets),
         };
-        let covered = vec![take_named(&mut all, only)?];
-        let left_out: Vec<String> = all.into_iter().map(|it| it.name).collect();
-        for name in &left_out {
-            note_missing(name, reason);
+        targets.named(only)?;
+        let all = &mut targets.covered.clusters;
+        for (name, _) in all.extract_if(.., |(name, _)| name != only) {
+            note_missing(&name, reason);
+            targets.left_out.push(name);
         }
-        Ok(Self { covered, left_out })
+        Ok(targets)
     }
 
-    pub fn all(&self) -> &[Target] {
-        &self.covered
-    }
-
-    pub fn named(mut self, name: &str) -> Result<Target, Failure> {
-        take_named(&mut self.covered, name)
+    pub fn named(&self, name: &str) -> Result<ClusterClient, Failure> {
+        let all = &self.covered.clusters;
+        if let Some((_, cluster)) = all.iter().find(|(known, _)| known == name) {
+            return Ok(cluster.clone());
+        }
+        let known: Vec<&str> = all.iter().map(|(name, _)| name.as_str()).collect();
+        let text = format!("there is no cluster {name:?}, only {}", known.join(", "));
+        Err(Failure::usage(text))
     }
 
     pub fn is_fleet(&self) -> bool {
-        self.covered.len() + self.left_out.len() > 1
+        self.covered.clusters.len() + self.left_out.len() > 1
     }
 
-    /// The result of each cluster, with its name.
-    pub async fn ask<T>(
+    /// Reads the parts of a list, and names the clusters that it lacks. Fails only if no cluster answers.
+    pub async fn gather<T>(
         &self,
-        request: impl AsyncFn(&Client) -> Result<T, Failure>,
-    ) -> Vec<(String, Result<T, Failure>)> {
-        ask_each(&self.covered, &request).await
-    }
-
-    /// Makes a change that can be repeated. If the first cluster refuses it, no other gets it.
-    ///
-    /// # Errors
-    /// Unless all clusters have confirmed the change. The message names those that have.
-    pub async fn change<T>(
-        &self,
-        change: impl AsyncFn(&Client) -> Result<T, Failure>,
-    ) -> Result<Vec<(String, T)>, Failure> {
-        let (first, others) = (&self.covered[0], &self.covered[1..]);
-        let mut done = vec![(first.name.clone(), change(&first.client().await?).await?)];
-        let (mut failed, mut exit_code) = (Vec::new(), exit::UNAVAILABLE);
-        for (name, result) in ask_each(others, &change).await {
+        read: impl AsyncFn(LockClient) -> Result<T, Failure>,
+    ) -> Result<(ByCluster<T>, Vec<String>), Failure> {
+        let read = |node| read(LockClient::Node(node));
+        let results = self.covered.ask_all(read).await;
+        let has_answer = results.iter().any(|(_, result)| result.is_ok());
+        let (mut parts, mut missing) = (Vec::new(), self.left_out.clone());
+        for (cluster, result) in results {
             match result {
-                Ok(value) => done.push((name, value)),
-                Err(failure) => {
-                    if failure.exit_code != exit::UNAVAILABLE {
-                        exit_code = exit::FAILED;
-                    }
-                    failed.push((name, failure.message));
+                Err(failure) if has_answer => {
+                    note_missing(&cluster, &failure.message);
+                    missing.push(cluster);
                 }
+                part => parts.push((cluster, part?)),
             }
         }
-        if failed.is_empty() {
-            return Ok(done);
-        }
-        let reached: Vec<String> = done.into_iter().map(|(name, _)| name).collect();
-        let text = partial_change_text(&reached, &failed);
-        Err(Failure::new(exit_code, print::sanitize(&text)))
-    }
-
-    /// Deletes a rule. It is "not found" only if no cluster had it: an earlier attempt may have reached some.
-    pub async fn delete(&self, path: &str) -> Result<(), Failure> {
-        let delete = async |client: &Client| match client.delete(path).await {
-            Ok(_) => Ok(None),
-            Err(error) if error.code() == "not-found" => Ok(Some(error)),
-            Err(error) => Err(Failure::from(error)),
-        };
-        let absent = self.change(delete).await?.into_iter().map(|(_, it)| it);
-        match absent.reduce(Option::and).flatten() {
-            Some(error) => Err(error.into()),
-            None => Ok(()),
-        }
+        Ok((parts, missing))
     }
 }
 
@@ -189,47 +149,4 @@ async fn read_directory(node: &Client, consistency: &str) -> Result<FleetDirecto
         }
     }
     Ok(FleetDirectory::default())
-}
-
-fn all_clusters(node: &Client, directory: &FleetDirectory) -> Vec<Target> {
-    // The operator may reach this cluster only at --core-url, for example through a tunnel.
-    let own = match &directory.name {
-        Some(name) => Target {
-            name: name.clone(),
-            nodes: vec![node.only_for(name)],
-        },
-        None => Target {
-            name: FIRST_CLUSTER.to_owned(),
-            nodes: vec![node.clone()],
-        },
-    };
-    let others = directory.others().map(|(name, cluster)| Target {
-        name: name.clone(),
-        nodes: node.only_for(name).at_each(&cluster.http),
-    });
-    std::iter::once(own).chain(others).collect()
-}
-
-fn take_named(targets: &mut Vec<Target>, name: &str) -> Result<Target, Failure> {
-    if let Some(index) = targets.iter().position(|it| it.name == name) {
-        return Ok(targets.remove(index));
-    }
-    let known: Vec<&str> = targets.iter().map(|it| it.name.as_str()).collect();
-    let text = format!("there is no cluster {name:?}, only {}", known.join(", "));
-    Err(Failure::usage(text))
-}
-
-async fn ask_each<T>(
-    targets: &[Target],
-    request: &impl AsyncFn(&Client) -> Result<T, Failure>,
-) -> Vec<(String, Result<T, Failure>)> {
-    let requests = targets.iter().map(|target| async move {
-        let result = match target.client().await {
-            Ok(client) => request(&client).await,
-            Err(error) => Err(error.into()),
-        };
-        (target.name.clone(), result)
-    });
-    let results = stream::iter(requests).buffered(CONCURRENT_CLUSTERS_MAX);
-    results.collect().await
 }

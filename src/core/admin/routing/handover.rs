@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Method;
-
-use super::forward::{ForwardedChange, NodeClient};
+use super::forward::FORWARD_TIMEOUT;
 use crate::admin::context::AdminContext;
+use sidelock_admin_client::Client;
+use sidelock_admin_client::cluster::ClusterClient;
 use sidelock_views::fleet::moves::HandoverBody;
-use sidelock_views::fleet::requests::OpenBody;
+use sidelock_views::fleet::requests::{FleetChange, OpenBody};
 
 /// The command needs milliseconds, and also knows whether the slot is to be pinned.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -38,22 +38,24 @@ pub(in crate::admin) async fn open_later(
         pinned: false,
         last_values: handover.last_values,
     };
-    let change = ForwardedChange {
-        method: Method::POST,
-        path: format!("/v1/fleet/slots/{slot}/open"),
-        body: serde_json::to_vec(&body).expect("it is JSON").into(),
-        operator,
-    };
+    let (method, path, body) = FleetChange::Open { slot, body }.to_request();
+    let credentials = admin.access_control.credentials.as_ref();
     for _ in 0..ATTEMPTS_MAX {
         tokio::time::sleep(PAUSE).await;
-        match change
-            .send(&NodeClient::new(&admin), &name, &next.http)
-            .await
-        {
+        // A new client has the present certificate.
+        let Ok(client) = Client::for_peers(credentials, operator.clone()) else {
+            continue;
+        };
+        let cluster = ClusterClient::member(&client, &name, &next.http);
+        let Ok(node) = cluster.node().await else {
+            continue;
+        };
+        let sent = node.request(method.clone(), &path, Some(&body), FORWARD_TIMEOUT);
+        match sent.await {
             Ok(_) => return,
             // For example, the slot has moved on since.
-            Err(error) if error.is_final => {
-                return tracing::debug!(slot, reason = error.reason, "slot not opened again");
+            Err(error) if error.is_refusal() => {
+                return tracing::debug!(slot, reason = ?error, "slot not opened again");
             }
             Err(_) => {}
         }

@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::forward::{ForwardedChange, adopt_operator};
+use super::forward::{adopt_operator, forward};
 use super::scope::Scope;
 use crate::admin::context::{AdminContext, AdminState};
 use crate::admin::problem::task_ended;
@@ -56,9 +56,9 @@ async fn change_all_clusters(
     // The authorization has received and limited the body.
     let body = to_bytes(body, usize::MAX).await;
     let body = body.map_err(|error| Problem::invalid(error.to_string()))?;
-    let change = ForwardedChange::new(&parts, body.clone());
     let is_deletion = parts.method == Method::DELETE;
-    let response = next.run(Request::from_parts(parts, body.into())).await;
+    let own = Request::from_parts(parts.clone(), body.clone().into());
+    let response = next.run(own).await;
     // An earlier attempt may have deleted the rule only here.
     let is_absent = is_deletion && response.status() == ProblemCode::NotFound.status();
     if !response.status().is_success() && !is_absent {
@@ -68,7 +68,7 @@ async fn change_all_clusters(
     if directory.is_detached() || directory.others().next().is_none() {
         return Ok(name_missing_clusters(admin, response));
     }
-    let has_changed_others = change.forward(admin, &directory).await?;
+    let has_changed_others = forward(admin, &directory, &parts, &body).await?;
     Ok(match is_absent && has_changed_others {
         true => NO_CONTENT.into_response(),
         false => response,

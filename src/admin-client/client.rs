@@ -310,7 +310,49 @@ impl Client {
         response.await.map(|(_headers, body)| body)
     }
 
+    /// Fails if the server, or a node of its cluster, reports a release that is too old. This takes a request, so it is only
+    /// for a server that has turned out to lack something.
+    pub async fn check_release(&self) -> Result<(), ClientError> {
+        /// The full types do not fit the responses of those releases.
+        #[derive(serde::Deserialize, Default)]
+        #[serde(default)]
+        struct Versions {
+            version: Option<String>,
+            members: Vec<Versions>,
+        }
+        let (kind, url) = (self.server_kind, &self.display_url);
+        let path = if kind == ServerKind::Sidecar {
+            "/v1/status"
+        } else {
+            "/v1/cluster"
+        };
+        let answer = self.exchange(Method::GET, path, None, self.read_timeout);
+        let own = answer.await.and_then(|(_, body)| parse(&body));
+        let Versions { version, members } = own.unwrap_or_default();
+        let versions = members.into_iter().map(|it| it.version).chain([version]);
+        match versions.flatten().find(|it| is_too_old(it)) {
+            None => Ok(()),
+            Some(version) => Err(ClientError::WrongServer(format!(
+                "the {kind} at {url} runs {version}, but this needs {OLDEST} or later: upgrade it, or use `sidelock` {version}"
+            ))),
+        }
+    }
+
     async fn request_with_headers(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        timeout: Duration,
+    ) -> Result<(HeaderMap, Value), ClientError> {
+        let answer = self.exchange(method, path, body, timeout).await;
+        if answer.as_ref().is_err_and(ClientError::is_unknown_request) {
+            self.check_release().await?;
+        }
+        answer
+    }
+
+    async fn exchange(
         &self,
         method: Method,
         path: &str,
@@ -548,4 +590,9 @@ async fn read_token(file: &TokenFile) -> Result<String, ClientError> {
 /// Encodes a text as one segment of a path.
 pub fn encode_path_segment(text: &str) -> String {
     utf8_percent_encode(text, PATH_ENCODE_SET).to_string()
+}
+
+const OLDEST: &str = "0.3.0";
+fn is_too_old(version: &str) -> bool {
+    version < OLDEST
 }

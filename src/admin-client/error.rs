@@ -60,6 +60,12 @@ impl ClientError {
         codes.any(|it| it.as_str() == self.code() && it.status().is_client_error())
     }
 
+    /// Whether the server does not know the method, a field or a parameter.
+    pub(crate) fn is_unknown_request(&self) -> bool {
+        matches!(self, Self::Problem { code, detail, .. }
+            if code == "method-not-allowed" || code == "invalid-request" && detail.starts_with("unknown "))
+    }
+
     /// Whether another node may be able to answer, or this one later.
     pub fn is_node_unavailable(&self) -> bool {
         self.is_outage() || self.code() == "not-ready"

@@ -62,32 +62,11 @@ async fn read_newest(node: &Client, path: &str) -> Result<(Value, Option<Stalene
     }
 }
 
-/// A leader of an earlier release calls the locks of other clusters free. Other errors are left to the request itself.
-async fn check_release(node: &Client) -> Result<(), ClientError> {
-    let directory = node
-        .get("/v1/fleet/clusters?consistency=linearizable")
-        .await;
-    if directory.is_err_and(|error| error.code() == "not-found")
-        && node
-            .get("/v1/fleet")
-            .await
-            .is_ok_and(|it| it["name"].is_string())
-    {
-        let text = "in a fleet, nodes of 0.1.0 do not say which cluster serves a lock: ask a sidecar (--url)";
-        return Err(ClientError::WrongServer(text.to_owned()));
-    }
-    Ok(())
-}
-
 /// Sends the request to the cluster that serves its lock.
 async fn follow<T>(
     first: &Client,
     request: impl AsyncFn(&Client) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
-    let request = async |node: &Client| {
-        check_release(node).await?;
-        request(node).await
-    };
     let mut answer = request(first).await;
     for hop in 0..HOPS_MAX {
         let Err(ClientError::Problem {

@@ -164,8 +164,6 @@ pub struct DrainProgress {
 #[derive(Deserialize)]
 pub struct ModeReport {
     pub mode: String,
-    #[serde(default)]
-    pub clusters: Vec<serde::de::IgnoredAny>,
 }
 
 /// A policy or a closure.

@@ -116,7 +116,7 @@ pub async fn run_acquire(args: AcquireArgs) -> CommandResult {
 }
 
 /// The lease that the sidecar would give a claim that states none. Knowing it, the command can ask for a shorter one first.
-/// `None` if the sidecar does not say, as one of an earlier release.
+/// `None` if the sidecar does not answer in time.
 async fn default_ttl(client: &Client, lock: &str) -> Option<Duration> {
     let path = format!("/v1/policies?lock={}", encode_path_segment(lock));
     let policies = client.with_read_timeout(POLICY_TIMEOUT).get(&path).await;

@@ -20,8 +20,8 @@ pub struct BackupHeaders {
     pub revision: u64,
     pub locks: u64,
     pub sessions: u64,
-    /// Whether a quorum has confirmed that the node was up to date. Earlier releases do not report it.
-    pub is_confirmed: Option<bool>,
+    /// Whether a quorum has confirmed that the node was up to date.
+    pub is_confirmed: bool,
 }
 
 impl BackupHeaders {
@@ -32,7 +32,7 @@ impl BackupHeaders {
             revision: parse_header(headers, REVISION)?,
             locks: parse_header(headers, LOCKS)?,
             sessions: parse_header(headers, SESSIONS)?,
-            is_confirmed: parse_header(headers, CONFIRMED),
+            is_confirmed: parse_header(headers, CONFIRMED)?,
         })
     }
 
@@ -42,10 +42,8 @@ impl BackupHeaders {
         headers.insert(REVISION, self.revision.into());
         headers.insert(LOCKS, self.locks.into());
         headers.insert(SESSIONS, self.sessions.into());
-        if let Some(is_confirmed) = self.is_confirmed {
-            let text = if is_confirmed { "true" } else { "false" };
-            headers.insert(CONFIRMED, HeaderValue::from_static(text));
-        }
+        let text = if self.is_confirmed { "true" } else { "false" };
+        headers.insert(CONFIRMED, HeaderValue::from_static(text));
         headers
     }
 }

@@ -129,7 +129,7 @@ struct Acquisition<'a> {
 impl Acquisition<'_> {
     async fn run(&mut self) -> Result<Option<HeldLock>, Failure> {
         let (spec, started_at) = (self.spec, BootClock.now());
-        let (mut outage_reported, mut is_older_sidecar) = (false, false);
+        let mut outage_reported = false;
         loop {
             // The first attempt gets exactly the wait that the user asked for, without the time that has passed since.
             let time_left = match self.attempts {
@@ -137,11 +137,7 @@ impl Acquisition<'_> {
                 _ => remaining_wait(spec, started_at),
             };
             let wait = time_left.map(|left| left.min(WAIT_MAX));
-            let body = match is_older_sidecar {
-                true => spec.older_body(wait),
-                false => spec.body(wait),
-            };
-            let error = match self.attempt(&body).await {
+            let error = match self.attempt(wait).await {
                 Ok(lock) => return Ok(Some(lock)),
                 Err(error) => error,
             };
@@ -151,10 +147,6 @@ impl Acquisition<'_> {
                 None => self.was_queued || !error.is_outage(),
             };
             match error.code() {
-                "invalid-request" if !is_older_sidecar && names_app(&error) => {
-                    is_older_sidecar = true;
-                    continue;
-                }
                 code if may_retry && (error.is_outage() || code == "closed") => {
                     if !outage_reported {
                         let reason = Failure::from(error.clone()).message;
@@ -163,7 +155,7 @@ impl Acquisition<'_> {
                     }
                 }
                 // A policy has ended the wait.
-                "wait-timeout" if wait.is_none() && !is_older_sidecar => {
+                "wait-timeout" if wait.is_none() => {
                     print::note(&Failure::from(error).message);
                     return Ok(None);
                 }
@@ -183,7 +175,7 @@ impl Acquisition<'_> {
     }
 
     /// Claims the lock under a new id. Deletes the previous claim first, because the new one would wait behind it.
-    async fn attempt(&mut self, body: &Value) -> Result<HeldLock, ClientError> {
+    async fn attempt(&mut self, wait: Option<Duration>) -> Result<HeldLock, ClientError> {
         if self.leftover != Leftover::Nothing
             && let Err(error) = release_unused(self.client, self.id).await
             && error.is_outage()
@@ -195,7 +187,7 @@ impl Acquisition<'_> {
         }
         self.attempts += 1;
         let sent_at = BootClock.now();
-        let answer = self.send_claim(body).await;
+        let answer = self.send_claim(wait).await;
         self.leftover = match &answer {
             Err(ClientError::NotConnected(_)) => Leftover::Nothing,
             Ok(_) | Err(ClientError::Unreachable(_)) => Leftover::Unknown,
@@ -207,22 +199,16 @@ impl Acquisition<'_> {
         Ok(lock)
     }
 
-    async fn send_claim(&mut self, body: &Value) -> Result<Value, ClientError> {
-        let wait = body["wait_ms"]
-            .as_u64()
-            .map_or(ClaimRequest::FOREVER, Duration::from_millis);
+    async fn send_claim(&mut self, wait: Option<Duration>) -> Result<Value, ClientError> {
+        let body = json!(self.spec.body(wait));
+        let wait = wait.unwrap_or(ClaimRequest::FOREVER);
         let (client, path) = (self.client, format!("/v1/claims/{}", self.id));
         tokio::select! {
             biased;
-            answer = client.request(Method::PUT, &path, Some(body), wait + REQUEST_TIMEOUT) => answer,
+            answer = client.request(Method::PUT, &path, Some(&body), wait + REQUEST_TIMEOUT) => answer,
             error = poll_while_queued(client, &path, &mut self.was_queued) => Err(error),
         }
     }
-}
-
-/// A sidecar of an earlier release lists `app` among the unknown fields.
-fn names_app(error: &ClientError) -> bool {
-    matches!(error, ClientError::Problem { detail, .. } if detail.split([' ', ',', ';']).any(|word| word == "app"))
 }
 
 /// The rest of the time to wait; `None` without a limit.
@@ -342,11 +328,7 @@ pub async fn release(client: &Client, id: &str) -> Result<Value, ClientError> {
 
 /// Releases a claim under which nothing has run, so that its minimum hold does not keep others out.
 pub async fn release_unused(client: &Client, id: &str) -> Result<Value, ClientError> {
-    match release(client, &format!("{id}?unused=true")).await {
-        // A sidecar of an earlier release.
-        Err(error) if error.code() == "invalid-request" => release(client, id).await,
-        answer => answer,
-    }
+    release(client, &format!("{id}?unused=true")).await
 }
 
 fn lease_from_response(sent_at: Instant, claim: &ClaimResponse) -> Lease {

@@ -110,16 +110,6 @@ impl ClaimSpec<'_> {
         body
     }
 
-    /// The same for a sidecar of an earlier release, which refuses some of those fields.
-    pub fn older_body(&self, wait: Option<Duration>) -> Value {
-        let mut body = self.shared_fields();
-        body["wait_ms"] = json!(wait.map_or(limits::WAIT_MS_MAX, millis));
-        if self.is_durable && self.ttl.is_none() {
-            body["ttl_ms"] = json!(millis(DURABLE_TTL_DEFAULT));
-        }
-        body
-    }
-
     fn shared_fields(&self) -> Value {
         let mut body = json!({
             "lock": self.args.name,

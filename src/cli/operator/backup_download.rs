@@ -44,9 +44,6 @@ pub async fn download(
     purpose: RecoveryTask,
     make_room: impl FnOnce() -> io::Result<()>,
 ) -> Result<bool, Failure> {
-    // A node of an earlier release asks no quorum. If it is ready, it knows a leader and is not far behind.
-    let is_ready = client.get("/readyz").await.is_ok();
-    let is_confirmed = |backup: BackupHeaders| backup.is_confirmed.unwrap_or(is_ready);
     let mut make_room = Some(make_room);
     let mut progress = Progress::new();
     let path = match purpose {
@@ -55,23 +52,25 @@ pub async fn download(
     };
     let downloaded = client.download(path, |headers, chunk| {
         if let Some(make_room) = make_room.take()
-            && BackupHeaders::parse(headers).is_some_and(is_confirmed)
+            && BackupHeaders::parse(headers).is_some_and(|it| it.is_confirmed)
         {
             make_room()?;
         }
         progress.add(chunk.len());
         out.write_all(chunk)
     });
-    let backup = BackupHeaders::parse(&downloaded.await?);
-    let backup = backup
-        .ok_or_else(|| Failure::unavailable("the response is not a backup: check --core-url"))?;
+    let Some(backup) = BackupHeaders::parse(&downloaded.await?) else {
+        client.check_release().await?;
+        let text = "the response is not a backup: check --core-url";
+        return Err(Failure::unavailable(text));
+    };
     progress.finish(backup);
-    if !is_confirmed(backup) {
+    if !backup.is_confirmed {
         print::note(
             "warning: this backup is unconfirmed. The node reaches no quorum, so recent changes may be missing. If other nodes run, ask one of them",
         );
     }
-    Ok(is_confirmed(backup))
+    Ok(backup.is_confirmed)
 }
 
 struct Progress {

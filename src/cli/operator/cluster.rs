@@ -151,12 +151,11 @@ fn print_status(answer: &Value, as_json: bool) -> CommandResult {
 fn print_table(status: &ClusterStatusBody) -> CommandResult {
     let (members, applicants) = (&status.members, &status.applicants);
     let head = match status.leader {
-        // Releases without the field `table_version` have version 0.
         Some(leader) => format!(
             "node {leader} leads in term {}; {} committed; table version {}",
             print::optional(status.term),
             print::optional(status.committed),
-            status.table_version.unwrap_or(0)
+            print::optional(status.table_version)
         ),
         None => "no known leader".to_owned(),
     };

@@ -11,7 +11,7 @@ use super::routing::targets::Targets;
 use crate::admin_client::cluster::ClusterClient;
 use crate::admin_client::lock_client::LockClient;
 use crate::admin_client::{Client, ClientError, encode_path_segment};
-use crate::cli::answers::{self, HistoryRecord, ModeReport, Page};
+use crate::cli::answers::{self, HistoryRecord, Page};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::table::views::locks::PAGE_MAX;
@@ -33,7 +33,6 @@ pub struct HistoryReader {
     selection: HistorySelection,
     /// The clusters whose records are missing.
     pub missing: Vec<String>,
-    is_started: bool,
 }
 
 impl HistoryReader {
@@ -57,7 +56,6 @@ impl HistoryReader {
             clusters: sources.into_iter().map(ClusterHistory::new).collect(),
             selection,
             missing,
-            is_started: false,
         })
     }
 
@@ -74,7 +72,7 @@ impl HistoryReader {
             }
         }
         self.read_pages().await?;
-        self.add_other_clusters().await;
+        self.add_other_clusters();
         let mut entries = Vec::new();
         while let Some(entry) = self.take_oldest() {
             entries.push(entry);
@@ -103,17 +101,11 @@ impl HistoryReader {
     }
 
     /// A sidecar returns the history of its own cluster, and names the others.
-    async fn add_other_clusters(&mut self) {
+    fn add_other_clusters(&mut self) {
         let Source::Sidecar(sidecar, None) = &self.clusters[0].source else {
             return;
         };
         let (sidecar, others) = (sidecar.clone(), self.clusters[0].others.clone());
-        let is_first = !std::mem::replace(&mut self.is_started, true);
-        if is_first && others.is_empty() && uses_several_clusters(&sidecar).await {
-            print::note(
-                "several clusters share their locks, and this is the history of one of them: see --cluster",
-            );
-        }
         for name in others {
             if self
                 .clusters
@@ -163,12 +155,6 @@ impl HistorySelection {
         self.lock()
             .is_none_or(|name| locks.any(|lock| lock.name == name))
     }
-}
-
-/// For sidecars of earlier releases, which do not name the other clusters.
-async fn uses_several_clusters(sidecar: &Client) -> bool {
-    let mode = sidecar.get("/v1/mode").await.unwrap_or_default();
-    answers::parse::<ModeReport>(&mode).is_ok_and(|mode| !mode.clusters.is_empty())
 }
 
 enum Source {

@@ -241,7 +241,10 @@ async fn apply_to_cluster(
     if dry_run {
         check_table_version(client, &current, wanted).await?;
     } else if !changes.is_empty() {
-        replace_policies(client, &current, wanted).await?;
+        let items = PolicyList::new(wanted).items;
+        let body = json!(PolicyReplacement { items });
+        let put = client.request(Method::PUT, "/v1/policies", Some(&body), REQUEST_TIMEOUT);
+        put.await?;
     }
     let lines = changes.into_iter().map(|(prefix, policy)| {
         match policy.map(|policy| json!(PolicyBody::new(&prefix, &policy))) {
@@ -271,43 +274,6 @@ async fn check_table_version(
         true => Ok(()),
         false => Err(Failure::usage(error)),
     }
-}
-
-async fn replace_policies(
-    client: &Client,
-    current: &PolicySet,
-    wanted: &PolicySet,
-) -> Result<(), Failure> {
-    let items = PolicyList::new(wanted).items;
-    let body = json!(PolicyReplacement { items });
-    let put = client.request(Method::PUT, "/v1/policies", Some(&body), REQUEST_TIMEOUT);
-    match put.await {
-        Ok(_) => Ok(()),
-        // An earlier release refuses a large body before it looks for the route.
-        Err(error) if ["method-not-allowed", "too-large"].contains(&error.code()) => {
-            change_one_by_one(client, current, wanted).await
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// For nodes of earlier releases. If this is interrupted, each lock is under its old or its new policy.
-async fn change_one_by_one(
-    client: &Client,
-    current: &PolicySet,
-    wanted: &PolicySet,
-) -> Result<(), Failure> {
-    let changes = single_changes(current, wanted).map_err(Failure::usage)?;
-    print::note("the node does not take all policies at once, so they change one by one");
-    for (prefix, policy) in changes {
-        let body = policy.map(|policy| json!(PolicyBody::new(&prefix, &policy)));
-        let method = body.as_ref().map_or(Method::DELETE, |_| Method::PUT);
-        let path = policy_path(&prefix);
-        client
-            .request(method, &path, body.as_ref(), REQUEST_TIMEOUT)
-            .await?;
-    }
-    Ok(())
 }
 
 fn policy_path(prefix: &str) -> String {

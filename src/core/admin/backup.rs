@@ -169,7 +169,7 @@ fn headers(backup: &BackupStream) -> HeaderMap {
         revision: end.revision,
         locks: end.locks,
         sessions: end.sessions,
-        is_confirmed: Some(backup.is_confirmed),
+        is_confirmed: backup.is_confirmed,
     };
     let mut headers = described.to_map();
     headers.insert(

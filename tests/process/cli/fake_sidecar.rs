@@ -24,7 +24,7 @@ pub enum Behavior {
     HangUp,
     /// Closes the connection of the first claim while it waits. Grants the next one.
     Restart,
-    /// Refuses a claim with the field `app`, like an earlier release.
+    /// Reports the release 0.1.0, and refuses the fields that it lacked.
     Older,
 }
 
@@ -164,10 +164,6 @@ fn serve(stream: TcpStream, behavior: Behavior, lease_ms: u64, received: &Reques
     let method = words.next().expect("a method").to_owned();
     let path = words.next().expect("a path").to_owned();
     let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
-    let behavior = match behavior {
-        Behavior::Older if body.get("app").is_none() => Behavior::Good,
-        other => other,
-    };
     let claims = {
         let mut lines = received.lines.lock();
         lines.push((format!("{method} {path}"), body));
@@ -225,6 +221,7 @@ fn answer(behavior: Behavior, lease_ms: u64, method: &str, path: &str) -> (u16, 
         )
     };
     match (method, behavior) {
+        (_, Behavior::Older) if path == "/v1/status" => (200, json!({"version": "0.1.0"})),
         (_, Behavior::Older) => (
             400,
             json!({"code": "invalid-request", "detail": "unknown fields: app, wait_forever"}),

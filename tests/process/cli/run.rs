@@ -53,14 +53,14 @@ fn the_command_gets_variables_and_run_exits_with_its_code() {
 }
 
 #[test]
-fn a_sidecar_of_an_earlier_release_gets_only_the_fields_that_it_knows() {
+fn a_sidecar_that_is_too_old_is_reported_with_its_release() {
     let sidecar = FakeSidecar::start(Behavior::Older, LEASE_MS);
-    let output = output(sidecar.run().args(["x", "true"]));
-    assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let mut requests = sidecar.requests().into_iter();
-    let (_, body) = requests.rfind(|(line, _)| line.starts_with("PUT")).unwrap();
-    assert_eq!(body["wait_ms"], 3_600_000);
-    assert_eq!(body.get("wait_forever"), None);
+    let output = output(sidecar.run().args(["x", "echo", "ran"]));
+    assert_eq!(output.status.code(), Some(69), "{output:?}");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(message.contains("runs 0.1.0, but this needs"), "{message}");
+    assert!(output.stdout.is_empty());
+    assert_eq!(sidecar.count("PUT"), 1);
 }
 
 #[test]

@@ -56,14 +56,8 @@ struct CycleClaim {
 
 pub async fn run(args: Args) -> CommandResult {
     let client = args.request.client().await?;
-    let path = format!("/v1/deadlocks?limit={}", args.limit);
-    let mut report = match Report::fetch(&client, &format!("{path}&group=cycle")).await {
-        Err(failure) if failure.exit_code == exit::USAGE => {
-            print::note("a server of an earlier release cannot group deadlocks, so each is listed");
-            Report::fetch(&client, &path).await?
-        }
-        report => report?,
-    };
+    let path = format!("/v1/deadlocks?limit={}&group=cycle", args.limit);
+    let mut report = Report::fetch(&client, &path).await?;
     report.keep_top(args.limit, |it| print::field_text(&it["time"]));
     if args.request.prints_json() {
         return print::json(&report.0);

@@ -7,7 +7,6 @@ use crate::admin_client::cluster::ClusterClient;
 use crate::admin_client::fleet::{ByCluster, FleetClient};
 use crate::admin_client::lock_client::LockClient;
 use crate::admin_client::{Client, ClientError};
-use crate::cli::answers;
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::table::fleet::placement::FIRST_CLUSTER;
@@ -134,19 +133,14 @@ pub async fn note_other_clusters(node: &Client, advice: &str) {
 
 async fn read_directory(node: &Client, consistency: &str) -> Result<FleetDirectory, ClientError> {
     let path = format!("/v1/fleet/clusters?consistency={consistency}");
-    // Earlier releases have only the second route, or no fleets.
-    for path in [path.as_str(), "/v1/fleet"] {
-        match node.get(path).await {
-            Err(error) if error.code() == "not-found" => {}
-            // The caller may still have the right for the command itself. The node then forwards a change.
-            Err(error) if error.code() == "forbidden" => {
-                print::note(
-                    "you may not see whether other clusters share these locks, so only this node is asked",
-                );
-                break;
-            }
-            answer => return answers::parse(&answer?),
-        }
+    match node.read(&path).await {
+        // `sidelock replay` lacks the route, too.
+        Err(error) if error.code() == "not-found" => node.check_release().await?,
+        // The caller may still have the right for the command itself. The node then forwards a change.
+        Err(error) if error.code() == "forbidden" => print::note(
+            "you may not see whether other clusters share these locks, so only this node is asked",
+        ),
+        directory => return directory,
     }
     Ok(FleetDirectory::default())
 }

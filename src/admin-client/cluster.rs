@@ -47,7 +47,7 @@ impl ClusterClient {
 
     /// Lets [`Self::request`] try this node first. It must be one of the cluster's nodes.
     pub fn prefer(&mut self, node: Client) {
-        self.preferred = Some(node).filter(|_| self.nodes.len() > 1);
+        self.preferred = (self.nodes.len() > 1).then_some(node);
     }
 
     pub fn set_read_timeout(&mut self, timeout: Duration) {

@@ -11,6 +11,6 @@ pub mod fleet;
 pub mod lock_client;
 pub mod staleness;
 
-pub use answer::parse;
+pub use answer::{Page, parse, parse_all};
 pub use client::{Client, REQUEST_TIMEOUT, SIDECAR_URL_DEFAULT, ServerKind, encode_path_segment};
 pub use error::ClientError;

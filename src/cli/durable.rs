@@ -2,19 +2,15 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
-use serde_json::{Value, json};
-
 use super::claim::acquire::{self, acquire};
 use super::claim::args::{ClaimArgs, ClaimSpec, DURABLE_TTL_DEFAULT};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
 use super::run::{Signals, wait_for_termination};
-use crate::admin_client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment};
+use crate::admin_client::{Client, ClientError, encode_path_segment};
 use crate::cli::sidecar_endpoint::SidecarEndpoint;
 use crate::config::duration;
 use crate::platform::detached;
-use crate::table::duration::millis;
 use crate::table::id::ClaimId;
 use crate::telemetry::logging::output::STDOUT;
 use crate::views::policies::{PolicyList, TtlRule};
@@ -119,8 +115,8 @@ pub async fn run_acquire(args: AcquireArgs) -> CommandResult {
 /// `None` if the sidecar does not answer in time.
 async fn default_ttl(client: &Client, lock: &str) -> Option<Duration> {
     let path = format!("/v1/policies?lock={}", encode_path_segment(lock));
-    let policies = client.with_read_timeout(POLICY_TIMEOUT).get(&path).await;
-    let policies: PolicyList = serde_json::from_value(policies.ok()?).ok()?;
+    let client = client.with_read_timeout(POLICY_TIMEOUT);
+    let policies: PolicyList = client.read(&path).await.ok()?;
     let rule = policies.items.first().and_then(|policy| policy.ttl_ms);
     let TtlRule { default, max } = rule.unwrap_or_default();
     let from_ms = |ms: u32| Duration::from_millis(ms.into());
@@ -149,17 +145,10 @@ pub async fn run_renew(args: RenewArgs) -> CommandResult {
     check_claim_id(&args.id)?;
     let client = args.sidecar.client()?;
     let path = format!("/v1/claims/{}/renew", encode_path_segment(&args.id));
-    let body = match args.ttl {
-        Some(ttl) => json!({ "ttl_ms": millis(ttl) }),
-        None => json!({}),
-    };
-    let renewed = client
-        .request(Method::POST, &path, Some(&body), REQUEST_TIMEOUT)
-        .await;
+    let renewed = client.post(&path, &acquire::renewal_body(args.ttl)).await;
     match renewed.map_err(lost_or_failed)? {
         claim if args.json => print::json(&claim),
-        Value::Null | Value::Object(_) => Ok(exit::OK),
-        other => Err(Failure::new(exit::FAILED, other)),
+        _ => Ok(exit::OK),
     }
 }
 

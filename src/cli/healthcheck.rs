@@ -6,11 +6,11 @@ use std::time::Duration;
 use reqwest::Method;
 use tokio::time::timeout;
 
-use super::answers::{self, Health};
 use super::exit::{self, CommandResult, Failure};
 use super::print;
 use super::tls_args::TlsArgs;
-use crate::admin_client::{Client, ClientError, ServerKind};
+use crate::admin_client::{Client, ClientError, ServerKind, parse};
+use crate::http::json::HealthBody;
 use crate::tls::credentials::Credentials;
 
 /// Most time for the whole check. Container engines count a check as failed after some seconds.
@@ -70,7 +70,7 @@ async fn probe_in_order<'a>(
         let credentials = credentials.filter(|_| url.starts_with("https://"));
         let client = Client::new(url, ServerKind::Any, credentials)?;
         match client.request(Method::GET, path, None, CHECK_TIMEOUT).await {
-            Ok(health) if answers::parse::<Health>(&health).is_ok() => return Ok(url),
+            Ok(health) if parse::<HealthBody>(&health).is_ok() => return Ok(url),
             Ok(_other) => failures.push(format!("{url} is neither a sidecar nor a node")),
             Err(
                 ClientError::NotConnected(why)

@@ -15,7 +15,6 @@ mod run;
 mod server;
 mod ui;
 
-mod answers;
 mod claim;
 mod layout;
 mod page_args;

@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use serde_json::Value;
+use serde::Serialize;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
@@ -37,8 +37,8 @@ pub fn table_lines(headings: &[&str], rows: Vec<Vec<String>>) -> Vec<String> {
 }
 
 /// Prints indented JSON.
-pub fn json(value: &Value) -> CommandResult {
-    line(&format!("{value:#}"))
+pub fn json(value: &impl Serialize) -> CommandResult {
+    line(&format!("{:#}", serde_json::json!(value)))
 }
 
 /// Prints a line. A closed stdout (`| head`) is not an error.
@@ -80,15 +80,6 @@ pub fn note(text: &str) {
 pub fn warn_of_prefix(typed: &str) {
     if let Some(warning) = prefix::warning(typed) {
         note(&format!("warning: {warning}"));
-    }
-}
-
-/// The text of a JSON field for a table: strings without quotes, and nothing for null.
-pub fn field_text(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
     }
 }
 

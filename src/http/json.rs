@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use sidelock_views::fleet::directory::MISSING_HEADER;
@@ -47,19 +47,19 @@ pub fn read_response(freshness: Freshness, body: &impl Serialize) -> Response {
 }
 
 /// The result of a probe.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Health)]
-pub struct HealthBody {
+pub struct HealthBody<'a> {
     /// Open enum: live, ready.
     #[schema(example = "live")]
-    pub status: &'static str,
+    pub status: &'a str,
     /// Only at a ready sidecar whose cluster does not answer: why, as `reason` of the mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub reason: Option<&'static str>,
+    pub reason: Option<&'a str>,
 }
 
-impl HealthBody {
+impl HealthBody<'_> {
     pub fn of(status: &'static str) -> Self {
         let reason = None;
         Self { status, reason }

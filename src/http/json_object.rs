@@ -36,10 +36,23 @@ pub enum FieldStatus {
     Repeated,
 }
 
-/// Implements `JsonObject` for a struct. Every field is an `Option` and has the name of its JSON field.
+/// Implements `JsonObject` for a struct, and `Serialize` for clients, which leaves out absent fields. Every field is an
+/// `Option` and has the name of its JSON field. A list that lacks a field does not compile.
 #[macro_export]
 macro_rules! json_object {
     ($object:ty { $($field:ident),* }) => {
+        impl serde::Serialize for $object {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                use serde::ser::SerializeMap;
+                let Self { $($field),* } = self;
+                let mut map = serializer.serialize_map(None)?;
+                $(if let Some(value) = $field {
+                    map.serialize_entry(stringify!($field), value)?;
+                })*
+                map.end()
+            }
+        }
+
         impl $crate::json_object::JsonObject for $object {
             const FIELDS: &'static [&'static str] = &[$(stringify!($field)),*];
 
@@ -73,11 +86,24 @@ pub fn read_value<'de, V: Deserialize<'de>, A: MapAccess<'de>>(
 }
 
 /// An object, and the fields that it must not have.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
 pub struct ParsedObject<T> {
     pub value: T,
+    #[serde(skip)]
     unknown: Vec<String>,
+    #[serde(skip)]
     repeated: Vec<String>,
+}
+
+impl<T> From<T> for ParsedObject<T> {
+    fn from(value: T) -> Self {
+        Self {
+            value,
+            unknown: Vec::new(),
+            repeated: Vec::new(),
+        }
+    }
 }
 
 /// Parses a body that contains no other objects.
@@ -170,11 +196,7 @@ impl<'de, T: JsonObject> Visitor<'de> for ObjectVisitor<T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ParsedObject<T>, A::Error> {
-        let mut object = ParsedObject {
-            value: T::default(),
-            unknown: Vec::new(),
-            repeated: Vec::new(),
-        };
+        let mut object = ParsedObject::from(T::default());
         while let Some(FieldName(name)) = map.next_key()? {
             let errors = match object.value.read_field(&name, &mut map)? {
                 FieldStatus::Read => continue,
@@ -202,7 +224,7 @@ impl JsonObject for () {
 }
 
 /// An object with any fields, whose values are strings.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize)]
 pub struct StringMap(pub BTreeMap<String, String>);
 
 impl JsonObject for StringMap {
@@ -222,7 +244,7 @@ impl JsonObject for StringMap {
 }
 
 /// A whole number that is not negative. In JSON Schema, `1e4` and `10000.0` are whole numbers too.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize)]
 pub struct WholeNumber(pub u64);
 
 impl<'de> Deserialize<'de> for WholeNumber {

@@ -1,5 +1,6 @@
 //! What the HTTP servers of sidecars, nodes and the injector have in common.
 
+pub mod closure_bodies;
 pub mod event_stream;
 pub mod json;
 pub mod json_object;

@@ -1,37 +1,45 @@
 //! JSON of the code that has made a claim.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use sidelock_table::claim::AppInfo;
 
 /// The code that has made a claim, as it describes itself.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = App)]
 pub struct AppBody<'a> {
     /// The name of the service.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false, example = "billing")]
-    service: &'a str,
+    pub service: &'a str,
     /// The name of the program.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false, example = "worker.py")]
-    program: &'a str,
+    pub program: &'a str,
     /// The process id.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 4242)]
-    pid: Option<u64>,
+    pub pid: Option<u64>,
     /// The thread or task.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false, example = "Thread-1")]
-    thread: &'a str,
+    pub thread: &'a str,
     /// The place in the source code.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false, example = "jobs.py:17")]
-    call_site: &'a str,
+    pub call_site: &'a str,
 }
 
 impl<'a> AppBody<'a> {
+    /// `worker.py[4242]`.
+    pub fn process(&self) -> String {
+        match self.pid {
+            Some(pid) => format!("{}[{pid}]", self.program),
+            None => self.program.to_owned(),
+        }
+    }
+
     pub fn of(app: Option<&'a AppInfo>) -> Option<Self> {
         let AppInfo {
             service,

@@ -1,6 +1,6 @@
 //! JSON of contention: for which locks claims waited longest.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
@@ -35,93 +35,93 @@ impl ContentionScope {
 }
 
 /// The most contended locks in a window of time.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Contention)]
 pub struct ContentionBody<'a> {
     /// The length of the window, which ends now. Open enum: 1m, 10m, 1h.
     #[schema(example = "1m")]
-    window: &'static str,
+    pub window: &'a str,
     /// The sidecars whose waits are counted. Open enum: pod, cluster.
     #[schema(example = "pod")]
-    scope: &'static str,
+    pub scope: &'a str,
     /// The totals of all locks, including those that are not listed.
-    total: ContentionTotalsBody,
+    pub total: ContentionTotalsBody,
     /// The most contended locks, the longest total wait first, then by refused tries.
-    items: Vec<ContendedLockBody<'a>>,
+    pub items: Vec<ContendedLockBody<'a>>,
     #[serde(flatten)]
-    freshness: FreshnessBody,
+    pub freshness: FreshnessBody<'a>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ContentionTotals)]
-struct ContentionTotalsBody {
+pub struct ContentionTotalsBody {
     /// The total time that claims waited, including waits that are not over.
-    wait_ms: u64,
+    pub wait_ms: u64,
     /// The number of waits that ended with a grant or are not over.
-    waits: u64,
+    pub waits: u64,
     /// The number of claims that held a lock and ended.
-    holds: u64,
+    pub holds: u64,
     /// The number of claims that did not want to wait and found their lock in use, also those of Redis clients.
     #[schema(required = false)]
-    refused_tries: u64,
+    pub refused_tries: u64,
     /// How often the cluster recalled a delegation.
-    recalls: u64,
+    pub recalls: u64,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ContendedLock)]
-struct ContendedLockBody<'a> {
+pub struct ContendedLockBody<'a> {
     /// The name of the lock.
     #[schema(min_length = 1, max_length = 512, example = "orders/42")]
-    lock: &'a str,
+    pub lock: &'a str,
     /// The total time that claims waited for this lock, including waits that are not over.
-    wait_ms: u64,
+    pub wait_ms: u64,
     /// The number of waits that ended with a grant or are not over.
-    waits: u64,
+    pub waits: u64,
     /// The longest wait so far.
-    wait_max_ms: u64,
+    pub wait_max_ms: u64,
     /// The number of claims that wait now. The cluster counts claims that wait for a delegated lock in one sidecar as
     /// one claim.
-    waiters: u64,
+    pub waiters: u64,
     /// The largest number of claims that waited at the same time.
-    waiters_max: u64,
+    pub waiters_max: u64,
     /// The number of claims that held the lock and ended.
-    holds: u64,
+    pub holds: u64,
     /// The total time that the lock was held.
-    hold_ms: u64,
+    pub hold_ms: u64,
     /// The number of claims that did not want to wait and found the lock in use, also those of Redis clients.
     #[schema(required = false)]
-    refused_tries: u64,
+    pub refused_tries: u64,
     /// How often the cluster recalled the delegation of this lock.
-    recalls: u64,
+    pub recalls: u64,
     /// How much of `wait_ms` may belong to other locks. Memory is bounded, so a lock can take over the counter of
     /// another one.
-    overcount_ms: u64,
+    pub overcount_ms: u64,
     /// Some of the waits, newest first; at most 20.
-    samples: Vec<WaitSampleBody<'a>>,
+    pub samples: Vec<WaitSampleBody<'a>>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = WaitSample)]
-struct WaitSampleBody<'a> {
+pub struct WaitSampleBody<'a> {
     /// The claim that waited.
-    claim_id: &'a str,
+    pub claim_id: &'a str,
     /// The owner of the claim.
-    owner: &'a str,
+    pub owner: &'a str,
     /// The sidecar of the claim: its host or pod name.
-    identity: &'a str,
+    pub identity: &'a str,
     /// How long the claim waited.
-    waited_ms: u64,
+    pub waited_ms: u64,
     /// One of the claims that it waited for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    behind: Option<&'a str>,
+    pub behind: Option<&'a str>,
     /// The W3C trace id of the request.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
-    trace_id: &'a str,
+    pub trace_id: &'a str,
     /// How long ago the claim was granted.
-    ago_ms: u64,
+    pub ago_ms: u64,
 }
 
 impl<'a> ContentionBody<'a> {

@@ -1,6 +1,6 @@
 //! JSON that explains the state of a lock: holders, wait queue, latest history, and a sentence for people.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::explanation_text;
@@ -13,21 +13,22 @@ use sidelock_table::duration::millis;
 use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
 
 /// A holder of the lock, and for how long it has held it.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = HolderExplanation)]
 pub struct HolderExplanationBody<'a> {
     #[serde(flatten)]
-    holder: HolderBody<'a>,
+    #[serde(borrow)]
+    pub holder: HolderBody<'a>,
     /// How long the claim has held the lock, at least: a restarted node counts from its start. If `delegated` is true,
     /// how long the sidecar has had the delegation.
     #[schema(example = 1200)]
-    held_ms: u64,
+    pub held_ms: u64,
     /// Whether the holder is a sidecar with the delegation of the lock. One of its claims may hold the lock.
-    delegated: bool,
+    pub delegated: bool,
     /// The claim that holds the delegated lock, if the sidecar has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    user: Option<ClaimSummaryBody<'a>>,
+    pub user: Option<ClaimSummaryBody<'a>>,
 }
 
 impl<'a> From<&'a HolderDetails> for HolderExplanationBody<'a> {
@@ -42,51 +43,52 @@ impl<'a> From<&'a HolderDetails> for HolderExplanationBody<'a> {
 }
 
 /// A waiting claim, and what it waits for.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = WaiterExplanation)]
 pub struct WaiterExplanationBody<'a> {
     #[serde(flatten)]
-    waiter: WaiterBody<'a>,
+    #[serde(borrow)]
+    pub waiter: WaiterBody<'a>,
     /// The position in the wait queue, from 1.
     #[schema(minimum = 1, example = 1)]
-    position: usize,
+    pub position: usize,
     /// The claims that block this one: first the holders, then earlier claims in the queue; at most 10.
-    waits_for: Vec<&'a str>,
+    pub waits_for: Vec<&'a str>,
     /// The reason for the wait, as a sentence.
     #[schema(example = "waits for c-7f3a, which holds the lock")]
-    why: String,
+    pub why: String,
 }
 
 /// The state of a lock, and the reasons for it.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LockExplanation)]
 pub struct LockExplanationBody<'a> {
     /// The name of the lock.
     #[schema(min_length = 1, max_length = 512, example = "orders/42")]
-    name: &'a str,
+    pub name: &'a str,
     /// Open enum: free, held, closed (for a lock-delay, after the holder died).
     #[schema(example = "held")]
-    state: &'static str,
+    pub state: &'a str,
     /// The state of the lock, as a sentence.
     #[schema(example = "held by c-7f3a on pod-1 for 1.2 s; nobody waits")]
-    why: String,
+    pub why: String,
     /// The claims that hold the lock; only the first if there are very many.
-    holders: Vec<HolderExplanationBody<'a>>,
+    pub holders: Vec<HolderExplanationBody<'a>>,
     /// The number of all claims that hold the lock.
     #[schema(example = 1)]
-    holder_count: u32,
+    pub holder_count: u32,
     /// The waiting claims in order; at most the first 100.
-    queue: Vec<WaiterExplanationBody<'a>>,
+    pub queue: Vec<WaiterExplanationBody<'a>>,
     /// The number of all waiting claims.
-    queue_length: u32,
+    pub queue_length: u32,
     /// The length of the whole lock-delay, while the lock is closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    lock_delay_ms: Option<u32>,
+    pub lock_delay_ms: Option<u32>,
     /// The latest five records of the lock's history, newest first.
-    history: Vec<HistoryItemBody<'a>>,
+    pub history: Vec<HistoryItemBody<'a>>,
     #[serde(flatten)]
-    freshness: FreshnessBody,
+    pub freshness: FreshnessBody<'a>,
 }
 
 impl<'a> LockExplanationBody<'a> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, header};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::problem::{Problem, ProblemCode};
@@ -76,23 +76,23 @@ impl Freshness {
 }
 
 /// How current the response is.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Freshness)]
-pub struct FreshnessBody {
+pub struct FreshnessBody<'a> {
     /// Open enum: linearizable, cached.
     #[schema(example = "linearizable")]
-    consistency: &'static str,
+    pub consistency: &'a str,
     /// Upper bound of the age of this response; 0 if it is linearizable, and at least 4294967295 if it is unknown.
-    age_ms: u64,
+    pub age_ms: u64,
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
-    sidelock_mode: &'static str,
+    pub sidelock_mode: &'a str,
     /// The clusters of a fleet that this response does not cover; absent if it covers all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    missing_clusters: Vec<String>,
+    pub missing_clusters: Vec<String>,
 }
 
-impl From<Freshness> for FreshnessBody {
+impl From<Freshness> for FreshnessBody<'_> {
     fn from(freshness: Freshness) -> Self {
         Self {
             consistency: freshness.consistency(),

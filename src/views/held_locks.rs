@@ -56,7 +56,7 @@ pub struct HeldLockList<'a> {
     /// Whether a cluster has more than 250,000 locks or holders that the caller may read. Only the first by name were searched.
     truncated: bool,
     #[serde(flatten)]
-    freshness: FreshnessBody,
+    freshness: FreshnessBody<'a>,
 }
 
 impl<'a> HeldLockList<'a> {

@@ -1,7 +1,7 @@
 //! JSON of history.
 
 use axum::response::sse::Event;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use utoipa::ToSchema;
 
@@ -13,13 +13,13 @@ use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::locks::{HistoryPage, HistoryView};
 
 /// An event in the history of a lock.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = HistoryItem)]
 pub struct HistoryItemBody<'a> {
     /// The revision of the lock table at that time.
     pub revision: u64,
     /// The index of the Raft log entry that caused the event.
-    log_index: u64,
+    pub log_index: u64,
     /// When the event happened, in UTC by the clock of the leader. Only for people. Absent if it is unknown. Sidecars report
     /// the claims of a delegation later, so times need not grow with revisions.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,22 +28,22 @@ pub struct HistoryItemBody<'a> {
         format = "date-time",
         example = "2026-02-03T03:12:07.250Z"
     )]
-    time: Option<String>,
+    pub time: Option<String>,
     /// The kind of event. Open enum: queued, granted, ended (after the claim held the lock), left (while it waited),
     /// deadlocked, break-asked.
     #[schema(example = "granted")]
-    pub event: &'static str,
+    pub event: &'a str,
     /// Why the claim ended. Open enum: released, cancelled, lease-expired, stream-closed, grant-too-late,
     /// session-expired, session-closed, broken, max-hold, cluster-restored, deadlock.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub cause: Option<&'static str>,
+    pub cause: Option<&'a str>,
     /// The locks of the claim that you may see.
     pub locks: Vec<HistoryLock<'a>>,
     /// The number of further locks, which you may not see; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 1)]
-    locks_hidden: Option<u32>,
+    pub locks_hidden: Option<u32>,
     /// The claim id.
     pub claim_id: &'a str,
     /// The owner of the claim.
@@ -51,11 +51,11 @@ pub struct HistoryItemBody<'a> {
     /// The code that has made the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    app: Option<AppBody<'a>>,
+    pub app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
     pub identity: &'a str,
     /// The W3C trace id of the request.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub trace_id: &'a str,
     /// How long the claim waited, measured by its sidecar. On `queued`: how long it had waited at its sidecar before.
@@ -69,32 +69,32 @@ pub struct HistoryItemBody<'a> {
     #[schema(nullable = false)]
     pub held_ms: Option<u64>,
     /// The operator and the reason of a break, or a remark about a delegation.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub note: &'a str,
     /// On `granted`: the sidecar got a delegation. The end of this claim and further grants are listed once it reports them.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
-    delegated: bool,
+    pub delegated: bool,
     /// On `ended`: the record stands for so many grants of a delegation, beginning with that of this claim. The sidecar
     /// has only counted them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 1)]
-    unlisted_grants: Option<u32>,
+    pub unlisted_grants: Option<u32>,
     /// On `left`: the caller did not want to wait, and was refused so many times within `waited_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 1)]
-    refused_tries: Option<u32>,
+    pub refused_tries: Option<u32>,
 }
 
 /// A lock in a history record.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = HistoryLock)]
 pub struct HistoryLock<'a> {
     /// The name of the lock.
     pub name: &'a str,
     /// Open enum: exclusive, shared, semaphore.
-    pub mode: &'static str,
+    pub mode: &'a str,
     /// The fencing token, if the claim held the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -214,22 +214,22 @@ impl HistoryItemBody<'_> {
 }
 
 /// A page of history.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = HistoryList)]
 pub struct HistoryList<'a> {
     /// The records: newest first for a single lock, else oldest first.
-    items: Vec<HistoryItemBody<'a>>,
+    pub items: Vec<HistoryItemBody<'a>>,
     /// The `cursor` of the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    next_cursor: Option<&'a str>,
+    pub next_cursor: Option<&'a str>,
     /// Matching records up to this revision may have been dropped because the history was full; absent if none was.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    dropped_up_to: Option<u64>,
+    pub dropped_up_to: Option<u64>,
     /// The clusters of a fleet that this response does not cover; absent if it covers all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    missing_clusters: Vec<String>,
+    pub missing_clusters: Vec<String>,
 }
 
 impl<'a> HistoryList<'a> {

@@ -1,4 +1,7 @@
 //! JSON that sidecars and nodes have in common: locks, history, deadlocks, waits, sessions and problems.
+//!
+//! The command line reads responses into the same types, which borrow from the parsed JSON. It also calls servers of earlier
+//! releases, so a new field needs `Option` or `#[serde(default)]`.
 
 pub mod app;
 pub mod backup;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
@@ -12,47 +12,47 @@ use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock_table::views::diagnostics::{DeclaredOrder, LockOrderView};
 
 /// An observed order: an owner held a lock of one class and took a lock of another class.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LockOrderItem)]
 pub struct OrderEdgeBody<'a> {
     /// The class of the held lock. The class is the first part of a lock's name, up to the slash. If a policy orders the locks
     /// of a prefix, the class is the prefix. It begins with the name prefix of the sidecar that took the lock.
     #[schema(example = "orders")]
-    before: &'a str,
+    pub before: &'a str,
     /// The class of the lock that was taken.
     #[schema(example = "stock")]
-    after: &'a str,
+    pub after: &'a str,
     /// How often this order was observed.
     #[schema(minimum = 1, example = 12)]
-    count: u64,
+    pub count: u64,
     /// Whether this order is part of an inversion.
-    inverted: bool,
+    pub inverted: bool,
     /// The prefix of the policy whose declared order this contradicts; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "stock/")]
-    violated_policy: Option<&'a str>,
+    pub violated_policy: Option<&'a str>,
     /// The first observation.
-    sample: OrderSampleBody<'a>,
+    pub sample: OrderSampleBody<'a>,
 }
 
 /// One observation of an order.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LockOrderSample)]
 pub struct OrderSampleBody<'a> {
     /// The held lock.
     #[schema(example = "orders/1")]
-    held: &'a str,
+    pub held: &'a str,
     /// The lock that was taken.
     #[schema(example = "stock/7")]
-    taken: &'a str,
+    pub taken: &'a str,
     /// The claim that took it.
-    claim_id: &'a str,
+    pub claim_id: &'a str,
     /// The owner of both locks.
-    owner: &'a str,
+    pub owner: &'a str,
     /// The sidecar of the claim: its host or pod name.
-    identity: &'a str,
+    pub identity: &'a str,
     /// The revision of the lock table at that time.
-    revision: u64,
+    pub revision: u64,
 }
 
 impl<'a> From<&'a LockOrderSample> for OrderSampleBody<'a> {
@@ -69,17 +69,17 @@ impl<'a> From<&'a LockOrderSample> for OrderSampleBody<'a> {
 }
 
 /// An order that a policy declares.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = DeclaredLockOrder)]
 pub struct DeclaredOrderBody<'a> {
     /// Locks with this prefix are taken first.
     #[schema(example = "orders/")]
-    before: &'a str,
+    pub before: &'a str,
     /// Locks with this prefix, which is that of the policy, are taken after them.
     #[schema(example = "stock/")]
-    after: &'a str,
+    pub after: &'a str,
     /// What happens to a claim that contradicts the order.
-    order: OrderRule,
+    pub order: OrderRule,
 }
 
 impl<'a> From<&'a DeclaredOrder> for DeclaredOrderBody<'a> {
@@ -96,35 +96,37 @@ impl<'a> From<&'a DeclaredOrder> for DeclaredOrderBody<'a> {
 }
 
 /// Orders that contradict each other and can therefore lead to a deadlock.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LockOrderInversion)]
 pub struct InversionBody<'a> {
     /// A cycle of classes: a lock of each class was held while a lock of the next class was taken.
     #[schema(example = json!(["stock", "orders"]))]
-    classes: Vec<&'a str>,
+    #[serde(borrow)]
+    pub classes: Vec<&'a str>,
     /// How often a lock of the second class was taken while one of the first class was held.
     #[schema(minimum = 1, example = 1)]
-    count: u64,
+    pub count: u64,
     /// The first observation that contradicted the earlier order.
-    sample: OrderSampleBody<'a>,
+    pub sample: OrderSampleBody<'a>,
 }
 
 /// The orders in which locks of different classes are taken.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LockOrder)]
 pub struct LockOrderBody<'a> {
     /// All observed orders, sorted by the class of the held lock.
-    items: Vec<OrderEdgeBody<'a>>,
+    #[serde(borrow)]
+    pub items: Vec<OrderEdgeBody<'a>>,
     /// The orders that policies declare, sorted by the prefix of the policy.
-    declared: Vec<DeclaredOrderBody<'a>>,
+    pub declared: Vec<DeclaredOrderBody<'a>>,
     /// The inversions, sorted by the class of the held lock.
-    inversions: Vec<InversionBody<'a>>,
+    pub inversions: Vec<InversionBody<'a>>,
     /// The number of observations that were dropped because memory is bounded; absent if none was.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    missed: Option<u64>,
+    pub missed: Option<u64>,
     #[serde(flatten)]
-    freshness: FreshnessBody,
+    pub freshness: FreshnessBody<'a>,
 }
 
 impl<'a> LockOrderBody<'a> {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::app::AppBody;
@@ -37,19 +37,19 @@ pub fn requested_break_text(lease_left: Option<Duration>) -> Cow<'static, str> {
 }
 
 /// A lock, its holders and its wait queue.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Lock)]
 pub struct LockBody<'a> {
     /// The name of the lock.
     #[schema(min_length = 1, max_length = 512, example = "orders/42")]
-    name: &'a str,
+    pub name: &'a str,
     /// Open enum: free, held, closed (for a lock-delay, after the holder died).
     #[schema(example = "held")]
-    state: &'static str,
+    pub state: &'a str,
     /// How the lock is held. Open enum: exclusive, shared, semaphore. Absent while nobody holds it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "exclusive")]
-    mode: Option<&'static str>,
+    pub mode: Option<&'a str>,
     /// The fencing token of the exclusive holder.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(
@@ -58,93 +58,93 @@ pub struct LockBody<'a> {
         maximum = 9007199254740991_i64,
         example = 42
     )]
-    token: Option<u64>,
+    pub token: Option<u64>,
     /// The claims that hold the lock; only the first if there are very many.
-    holders: Vec<HolderBody<'a>>,
+    pub holders: Vec<HolderBody<'a>>,
     /// The number of all claims that hold the lock.
     #[schema(example = 1)]
-    holder_count: u32,
+    pub holder_count: u32,
     /// The number of all waiting claims.
-    queue_length: u32,
+    pub queue_length: u32,
     /// The waiting claims in order; at most the first 100.
-    queue: Vec<WaiterBody<'a>>,
+    pub queue: Vec<WaiterBody<'a>>,
     /// The length of the whole lock-delay, while the lock is closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    lock_delay_ms: Option<u32>,
+    pub lock_delay_ms: Option<u32>,
     /// The revision of the last visible change, for `wait_revision`.
-    revision: u64,
+    pub revision: u64,
     /// Open enum: linearizable, cached.
     #[schema(example = "linearizable")]
-    consistency: &'static str,
+    pub consistency: &'a str,
     /// Upper bound of the age of this response; 0 if it is linearizable.
-    age_ms: u64,
+    pub age_ms: u64,
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
-    sidelock_mode: &'static str,
+    pub sidelock_mode: &'a str,
 }
 
 /// A claim that holds a lock.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Holder)]
 pub struct HolderBody<'a> {
     /// The claim id, unique within its sidecar.
-    claim_id: &'a str,
+    pub claim_id: &'a str,
     /// The owner of the claim.
-    owner: &'a str,
+    pub owner: &'a str,
     /// The code that has made the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    app: Option<AppBody<'a>>,
+    pub app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
-    identity: &'a str,
+    pub identity: &'a str,
     /// Open enum: exclusive, shared, semaphore.
-    mode: &'static str,
+    pub mode: &'a str,
     /// The number of permits that the claim has; only for a semaphore.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    permits: Option<u32>,
+    pub permits: Option<u32>,
     /// The number of permits that the semaphore has; only for a semaphore.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    limit: Option<u32>,
+    pub limit: Option<u32>,
     /// The fencing token of the claim.
     #[schema(minimum = 1, maximum = 9007199254740991_i64)]
-    token: u64,
+    pub token: u64,
     /// The `metadata` of the claim.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[schema(required = false)]
-    metadata: &'a BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(required = false, value_type = BTreeMap<String, String>)]
+    pub metadata: Cow<'a, BTreeMap<String, String>>,
     /// The `value` that the claim publishes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    value: Option<&'a str>,
+    pub value: Option<&'a str>,
     /// Whether an operator has requested to break the lock.
-    breaking: bool,
+    pub breaking: bool,
 }
 
 /// A claim that waits for a lock.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Waiter)]
 pub struct WaiterBody<'a> {
     /// The claim id, unique within its sidecar.
-    claim_id: &'a str,
+    pub claim_id: &'a str,
     /// The owner of the claim.
-    owner: &'a str,
+    pub owner: &'a str,
     /// The code that has made the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    app: Option<AppBody<'a>>,
+    pub app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
-    identity: &'a str,
+    pub identity: &'a str,
     /// Open enum: exclusive, shared, semaphore.
-    mode: &'static str,
+    pub mode: &'a str,
     /// The number of permits that the claim has; only for a semaphore.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    permits: Option<u32>,
+    pub permits: Option<u32>,
     /// The `priority` of the claim: higher values are granted first.
-    priority: u8,
+    pub priority: u8,
 }
 
 impl<'a> LockBody<'a> {
@@ -172,7 +172,7 @@ impl<'a> LockBody<'a> {
     }
 
     /// The name of the event that reports this state.
-    pub fn event_name(&self) -> &'static str {
+    pub fn event_name(&self) -> &'a str {
         self.state
     }
 }
@@ -196,7 +196,7 @@ impl<'a> From<&'a HolderView> for HolderBody<'a> {
             permits,
             limit,
             token: view.token.get(),
-            metadata: &view.metadata,
+            metadata: Cow::Borrowed(&view.metadata),
             value: view.value.as_deref(),
             breaking: view.break_requested,
         }
@@ -225,18 +225,18 @@ impl<'a> From<&'a WaiterView> for WaiterBody<'a> {
 }
 
 /// A page of locks.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LockList)]
 pub struct LockList<'a> {
     /// The locks, sorted by name.
-    items: Vec<LockBody<'a>>,
+    pub items: Vec<LockBody<'a>>,
     /// The `cursor` of the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    next_cursor: Option<&'a str>,
+    pub next_cursor: Option<&'a str>,
     /// The clusters of a fleet that this response does not cover; absent if it covers all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    missing_clusters: Vec<String>,
+    pub missing_clusters: Vec<String>,
 }
 
 impl<'a> LockList<'a> {

@@ -1,35 +1,35 @@
 //! JSON of sessions: the sidecars of a cluster, and how many claims each has.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
 use sidelock_table::views::diagnostics::{SessionSummary, SessionsView};
 
 /// The session of a sidecar.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = SessionItem)]
 pub struct SessionBody<'a> {
     /// The number of the session in the cluster.
     #[schema(example = 7)]
-    session: u64,
+    pub session: u64,
     /// The sidecar: its host or pod name.
     #[schema(example = "pod-1")]
-    identity: &'a str,
+    pub identity: &'a str,
     /// How long the session lasts without renewal.
     #[schema(example = 10000)]
-    ttl_ms: u32,
+    pub ttl_ms: u32,
     /// The number of claims that the cluster knows, holding or waiting.
-    claims: u32,
+    pub claims: u32,
     /// The number of those claims that wait.
-    waiting: u32,
+    pub waiting: u32,
     /// The number of those claims that are delegations.
-    delegations: u32,
+    pub delegations: u32,
     /// The sidecar's version, `before-0.5.0` if it reports none, or `other` if it is not a version number. Only the leader
     /// knows it, while the sidecar is connected.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    sidecar_version: Option<&'a str>,
+    pub sidecar_version: Option<&'a str>,
 }
 
 impl<'a> From<&'a SessionSummary> for SessionBody<'a> {
@@ -47,15 +47,16 @@ impl<'a> From<&'a SessionSummary> for SessionBody<'a> {
 }
 
 /// The sessions of the cluster.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = SessionList)]
 pub struct SessionList<'a> {
     /// The sessions, oldest first.
-    items: Vec<SessionBody<'a>>,
+    #[serde(borrow)]
+    pub items: Vec<SessionBody<'a>>,
     /// Whether there are more sessions than listed, or more claims than counted.
-    truncated: bool,
+    pub truncated: bool,
     #[serde(flatten)]
-    freshness: FreshnessBody,
+    pub freshness: FreshnessBody<'a>,
 }
 
 impl<'a> SessionList<'a> {

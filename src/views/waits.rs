@@ -1,6 +1,6 @@
 //! JSON of the wait-for graph and of recent deadlocks.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::app::AppBody;
@@ -11,26 +11,26 @@ pub use sidelock_table::views::diagnostics::is_complete_cycle;
 use sidelock_table::views::diagnostics::{DeadlockView, WaitGraphView};
 
 /// A claim and where it comes from.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClaimSummary)]
 pub struct ClaimSummaryBody<'a> {
     /// The claim id, unique within its sidecar.
     #[schema(example = "c-7f3a")]
-    claim_id: &'a str,
+    pub claim_id: &'a str,
     /// The owner of the claim.
     #[schema(example = "c-7f3a")]
-    owner: &'a str,
+    pub owner: &'a str,
     /// The code that has made the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    app: Option<AppBody<'a>>,
+    pub app: Option<AppBody<'a>>,
     /// The sidecar of the claim: its host or pod name.
     #[schema(example = "pod-1")]
-    identity: &'a str,
+    pub identity: &'a str,
     /// The W3C trace id of the request.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
-    trace_id: &'a str,
+    pub trace_id: &'a str,
 }
 
 impl<'a> From<&'a ClaimSummary> for ClaimSummaryBody<'a> {
@@ -53,18 +53,18 @@ impl<'a> From<&'a ClaimSummary> for ClaimSummaryBody<'a> {
 }
 
 /// A claim that waits for another one.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = WaitEdge)]
 pub struct WaitEdgeBody<'a> {
     /// The lock for which the claim waits.
     #[schema(min_length = 1, max_length = 512, example = "orders/42")]
-    lock: &'a str,
+    pub lock: &'a str,
     /// The claim that waits.
-    waiter: ClaimSummaryBody<'a>,
+    pub waiter: ClaimSummaryBody<'a>,
     /// The claim that it waits for.
-    blocker: ClaimSummaryBody<'a>,
+    pub blocker: ClaimSummaryBody<'a>,
     /// Whether the blocker holds the lock. If not, it is earlier in the wait queue.
-    held: bool,
+    pub held: bool,
 }
 
 impl<'a> From<&'a WaitEdge> for WaitEdgeBody<'a> {
@@ -79,16 +79,17 @@ impl<'a> From<&'a WaitEdge> for WaitEdgeBody<'a> {
 }
 
 /// The wait-for graph.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = WaitGraph)]
 pub struct WaitGraphBody<'a> {
     /// The edges, sorted by lock and position. A waiting claim has edges only to the claims directly before it: what
     /// these wait for, it waits for as well.
-    edges: Vec<WaitEdgeBody<'a>>,
+    #[serde(borrow)]
+    pub edges: Vec<WaitEdgeBody<'a>>,
     /// Whether there are more edges than listed.
-    truncated: bool,
+    pub truncated: bool,
     #[serde(flatten)]
-    freshness: FreshnessBody,
+    pub freshness: FreshnessBody<'a>,
 }
 
 impl<'a> WaitGraphBody<'a> {
@@ -103,12 +104,12 @@ impl<'a> WaitGraphBody<'a> {
 }
 
 /// A resolved deadlock.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = DeadlockItem)]
 pub struct DeadlockBody<'a> {
     /// The revision of the lock table at which the deadlock was resolved.
     #[schema(example = 881)]
-    revision: u64,
+    pub revision: u64,
     /// When the deadlock was resolved; absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(
@@ -116,29 +117,30 @@ pub struct DeadlockBody<'a> {
         format = "date-time",
         example = "2026-03-01T12:00:00.250Z"
     )]
-    time: Option<String>,
+    pub time: Option<String>,
     /// With `group=cycle`, how many of the last 1000 deadlocks had this cycle. Otherwise 1.
     #[schema(minimum = 1, example = 1)]
-    count: u32,
+    pub count: u32,
     /// The claim that was refused or ended to resolve the deadlock: the youngest waiting claim of the cycle.
     #[schema(example = "c-7f3a")]
-    victim: &'a str,
+    pub victim: &'a str,
     /// The cycle. Each edge starts at the owner where the previous edge ends.
-    edges: Vec<WaitEdgeBody<'a>>,
+    pub edges: Vec<WaitEdgeBody<'a>>,
     /// True if some edges of the cycle are missing, because there are too many or the caller may not read them; absent otherwise.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
-    truncated: bool,
+    pub truncated: bool,
 }
 
 /// Recent deadlocks.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = DeadlockList)]
 pub struct DeadlockList<'a> {
     /// The deadlocks that the history still contains, newest first.
-    items: Vec<DeadlockBody<'a>>,
+    #[serde(borrow)]
+    pub items: Vec<DeadlockBody<'a>>,
     #[serde(flatten)]
-    freshness: FreshnessBody,
+    pub freshness: FreshnessBody<'a>,
 }
 
 impl<'a> DeadlockList<'a> {

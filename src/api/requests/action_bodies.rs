@@ -14,13 +14,13 @@ use sidelock_views::problem::Problem;
 /// Renews the lease of a claim. The body and all its fields may be absent.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = RenewRequest, example = json!({"ttl_ms": 10000}))]
-pub(crate) struct RenewRequestBody {
+pub struct RenewRequestBody {
     /// The new lease. If absent, the lease keeps its length. At most a day, or 31 days for a durable claim.
     #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2678400000_i64)]
-    ttl_ms: Option<WholeNumber>,
+    pub ttl_ms: Option<WholeNumber>,
     /// The new `value` that others can read; at most 4096 bytes.
     #[schema(nullable = false, max_length = 4096)]
-    value: Option<String>,
+    pub value: Option<String>,
 }
 
 json_object!(RenewRequestBody { ttl_ms, value });
@@ -84,13 +84,13 @@ pub(crate) fn parse_empty(bytes: &[u8]) -> Result<(), Problem> {
 /// A validator's decision about a claim.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = ConsentRequest, example = json!({"approve": true, "reason": "backup is done"}))]
-pub(crate) struct ConsentRequestBody {
+pub struct ConsentRequestBody {
     /// Whether you agree. One denial refuses the claim.
     #[schema(value_type = bool)]
-    approve: Option<bool>,
+    pub approve: Option<bool>,
     /// The reason, for the claimant.
     #[schema(nullable = false, max_length = 512)]
-    reason: Option<String>,
+    pub reason: Option<String>,
 }
 
 json_object!(ConsentRequestBody { approve, reason });

@@ -13,22 +13,22 @@ use sidelock_views::problem::Problem;
 /// The code that makes a claim. Locks, deadlocks and the history show it to people. Texts are cut after 128 bytes.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = AppRequest)]
-pub(crate) struct AppRequestBody {
+pub struct AppRequestBody {
     /// The name of the service.
     #[schema(nullable = false)]
-    service: Option<String>,
+    pub service: Option<String>,
     /// The name of the program.
     #[schema(nullable = false)]
-    program: Option<String>,
+    pub program: Option<String>,
     /// The process id.
     #[schema(nullable = false, value_type = Option<u64>, maximum = 4294967295_i64)]
-    pid: Option<WholeNumber>,
+    pub pid: Option<WholeNumber>,
     /// The thread or task.
     #[schema(nullable = false)]
-    thread: Option<String>,
+    pub thread: Option<String>,
     /// The place in the source code.
     #[schema(nullable = false)]
-    call_site: Option<String>,
+    pub call_site: Option<String>,
 }
 
 json_object!(AppRequestBody {

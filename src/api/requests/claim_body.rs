@@ -19,42 +19,42 @@ use sidelock_views::problem::Problem;
 /// A request for one or more locks. It has either `lock` or `locks`.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = ClaimRequest, example = json!({"lock": "orders/42", "wait_ms": 5000}))]
-pub(crate) struct ClaimRequestBody {
+pub struct ClaimRequestBody {
     /// The name of the lock: 1 to 512 bytes of UTF-8 without control characters.
     #[schema(nullable = false, value_type = Option<String>, min_length = 1, max_length = 512)]
-    lock: Option<String>,
+    pub lock: Option<String>,
     /// Several locks. The claim gets all of them or none.
     #[schema(nullable = false, value_type = Option<Vec<LockRequestBody>>, min_items = 1, max_items = 64)]
-    locks: Option<Vec<ParsedObject<LockRequestBody>>>,
+    pub locks: Option<Vec<ParsedObject<LockRequestBody>>>,
     /// How to hold `lock`.
     #[schema(nullable = false, value_type = Option<LockModeSchema>)]
-    mode: Option<String>,
+    pub mode: Option<String>,
     /// The number of permits to take, if `lock` is a semaphore; 1 if absent.
     #[schema(nullable = false, value_type = Option<u32>, minimum = 1, maximum = 1000000)]
-    permits: Option<WholeNumber>,
+    pub permits: Option<WholeNumber>,
     /// The number of permits that the semaphore `lock` has. All its claims must use the same number.
     #[schema(nullable = false, value_type = Option<u32>, minimum = 1, maximum = 1000000)]
-    limit: Option<WholeNumber>,
+    pub limit: Option<WholeNumber>,
     /// The lease of the claim: the claim ends unless it is renewed within this time. At most a day, or 31 days for a durable
     /// claim. If absent: the default of the lock's policy, or else `default_ttl_ms`.
     #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2678400000_i64)]
-    ttl_ms: Option<WholeNumber>,
+    pub ttl_ms: Option<WholeNumber>,
     /// The lease if neither `ttl_ms` nor a policy sets one, for tools with a default of their own. 10000 if absent.
     #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2678400000_i64)]
-    default_ttl_ms: Option<WholeNumber>,
+    pub default_ttl_ms: Option<WholeNumber>,
     /// How long to wait for the locks. If 0 or absent, the claim is tried once; with `queue`, it waits for an hour.
     #[schema(nullable = false, value_type = Option<u64>, maximum = 3600000)]
-    wait_ms: Option<WholeNumber>,
+    pub wait_ms: Option<WholeNumber>,
     /// Instead of `wait_ms`: wait without a time limit, or for as long as the lock's policy allows.
     #[schema(nullable = false)]
-    wait_forever: Option<bool>,
+    pub wait_forever: Option<bool>,
     /// If the claim has to wait: respond at once with status 202. The claim waits on without a connection.
     #[schema(nullable = false)]
-    queue: Option<bool>,
+    pub queue: Option<bool>,
     /// The owner of the claim. Claims with the same owner count as one party when deadlocks are detected. By default,
     /// each claim is its own owner. 1 to 128 bytes of UTF-8 without control characters.
     #[schema(nullable = false, min_length = 1, max_length = 128)]
-    owner: Option<String>,
+    pub owner: Option<String>,
     /// An owner that a client library has derived from a thread or task. It serves only to detect deadlocks, and is ignored
     /// beside `owner`, `durable` or `min_hold_ms`, for a second exclusive claim on a lock, and where an enforced lock
     /// order could refuse the claim.
@@ -64,31 +64,31 @@ pub(crate) struct ClaimRequestBody {
         max_length = 122,
         pattern = "^[A-Za-z0-9._~-]+$"
     )]
-    implicit_owner: Option<String>,
+    pub implicit_owner: Option<String>,
     /// The code that makes the claim.
     #[schema(nullable = false, value_type = Option<AppRequestBody>)]
-    app: Option<ParsedObject<AppRequestBody>>,
+    pub app: Option<ParsedObject<AppRequestBody>>,
     /// Text for people: at most 16 entries, with keys of up to 64 bytes and values of up to 256 bytes.
     #[schema(nullable = false, schema_with = metadata_schema)]
-    metadata: Option<ParsedObject<StringMap>>,
+    pub metadata: Option<ParsedObject<StringMap>>,
     /// A value that others can read while the claim holds its locks, such as the address of a leader; at most 4096 bytes.
     #[schema(nullable = false, max_length = 4096)]
-    value: Option<String>,
+    pub value: Option<String>,
     /// Claims with a higher priority are granted first. 0 if absent.
     #[schema(nullable = false, value_type = Option<u8>, maximum = 9)]
-    priority: Option<WholeNumber>,
+    pub priority: Option<WholeNumber>,
     /// The minimum time for which the locks stay closed. An earlier release takes effect after this time. 0 if absent.
     /// At most a day, or 31 days for a durable claim.
     #[schema(nullable = false, value_type = Option<u64>, maximum = 2678400000_i64)]
-    min_hold_ms: Option<WholeNumber>,
+    pub min_hold_ms: Option<WholeNumber>,
     /// The longest time for which the claim holds, however often it is renewed. Then it is revoked, with the reason
     /// `max-hold`. If a policy has a shorter limit, that counts.
     #[schema(nullable = false, value_type = Option<u64>, minimum = 500, maximum = 2592000000_i64)]
-    max_hold_ms: Option<WholeNumber>,
+    pub max_hold_ms: Option<WholeNumber>,
     /// Whether the claim outlives its sidecar. The cluster keeps it for `ttl_ms` after the last renewal. Every sidecar that
     /// may claim the locks can read, renew and release it by its id, so keep the id secret.
     #[schema(nullable = false)]
-    durable: Option<bool>,
+    pub durable: Option<bool>,
 }
 
 json_object!(ClaimRequestBody {
@@ -134,7 +134,7 @@ fn metadata_schema() -> Object {
 /// One of several locks to claim.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = LockRequest)]
-pub(crate) struct LockRequestBody {
+pub struct LockRequestBody {
     /// The name of the lock: 1 to 512 bytes of UTF-8 without control characters.
     #[schema(value_type = String, min_length = 1, max_length = 512)]
     name: Option<String>,

@@ -1,6 +1,6 @@
 //! JSON of claims.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use sidelock_platform::clock::{BootClock, Clock};
@@ -39,9 +39,9 @@ pub(crate) fn event_name(kind: ClaimEventKind, state: ClaimState) -> &'static st
 
 /// A claim: the request for one or more locks and, once granted, the right to hold them. Remaining times count from the
 /// moment when the client sent its request.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Claim)]
-pub(crate) struct ClaimBody<'a> {
+pub struct ClaimBody<'a> {
     /// The id of the claim. It identifies the holder.
     #[schema(
         min_length = 1,
@@ -49,25 +49,25 @@ pub(crate) struct ClaimBody<'a> {
         pattern = "^[A-Za-z0-9._~-]+$",
         example = "c-7f3a"
     )]
-    claim_id: &'a str,
+    pub claim_id: &'a str,
     /// Open enum: queued, granted, jeopardy, released, expired, lost, cancelled, revoked.
     #[schema(example = "granted")]
-    state: &'static str,
+    pub state: &'a str,
     /// Why the claim is in this state, if that is not obvious. Open enum: ttl-expired, stream-closed,
     /// session-expired, session-lost, wait-timeout, caller-gone, unattended, deleted, deadlock,
     /// broken, max-hold, cluster-restored, awaiting-consent, consent-denied, consent-timeout, deadline-passed, refused,
     /// draining.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    reason: Option<&'a str>,
+    pub reason: Option<&'a str>,
     /// Who has agreed to the claim, while it awaits consent.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    consents: Option<ConsentsBody<'a>>,
+    pub consents: Option<ConsentsBody<'a>>,
     /// How long the claim may stay, if an operator has closed the lock. `reason` is that of the operator then.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    deadline_ms: Option<u64>,
+    pub deadline_ms: Option<u64>,
     /// The fencing token. Only a granted claim for a single lock has one here; each lock has its own in `locks`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(
@@ -76,65 +76,66 @@ pub(crate) struct ClaimBody<'a> {
         maximum = 9007199254740991_i64,
         example = 42
     )]
-    token: Option<u64>,
+    pub token: Option<u64>,
     /// The locks, in the order of the request.
-    locks: Vec<ClaimLock<'a>>,
+    pub locks: Vec<ClaimLock<'a>>,
     /// The time until the claim expires, unless it is renewed. A holder may rely only on `safe_for_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 10000)]
-    expires_in_ms: Option<u64>,
+    pub expires_in_ms: Option<u64>,
     /// When to renew the claim, whether it holds or waits. Present whenever `expires_in_ms` is.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 3216)]
-    renew_in_ms: Option<u64>,
+    pub renew_in_ms: Option<u64>,
     /// For how long nobody else can get the locks, even if the sidecar never reaches the cluster again. Only an operator
     /// who breaks a lock can end this time early. 0 for a durable claim that another sidecar has taken, or renewed last.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 9650)]
-    safe_for_ms: Option<u64>,
+    pub safe_for_ms: Option<u64>,
     /// The end of `safe_for_ms`, in milliseconds of this machine's CLOCK_BOOTTIME (CLOCK_MONOTONIC on macOS).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 86409650)]
-    safe_until_boottime_ms: Option<u64>,
+    pub safe_until_boottime_ms: Option<u64>,
     /// How long the claim waited, or has been waiting.
     #[schema(example = 0)]
-    waited_ms: u64,
+    pub waited_ms: u64,
     /// Whether the sidecar granted the claim without asking the cluster.
-    local: bool,
+    pub local: bool,
     /// Whether this response repeats an earlier one.
-    replayed: bool,
+    pub replayed: bool,
     /// Whether the claim is durable; absent if it is not.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    durable: Option<bool>,
+    pub durable: Option<bool>,
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
-    sidelock_mode: &'static str,
+    pub sidelock_mode: &'a str,
     /// The number of changes of this claim, for `wait_revision`.
     #[schema(minimum = 1, example = 1)]
-    revision: u64,
+    pub revision: u64,
 }
 
 /// The consent that a claim needs and has.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Consents)]
-pub(crate) struct ConsentsBody<'a> {
+pub struct ConsentsBody<'a> {
     /// How many validators must agree.
-    needed: u32,
+    pub needed: u32,
     /// The identities that have agreed.
-    given: Vec<&'a str>,
+    #[serde(borrow)]
+    pub given: Vec<&'a str>,
 }
 
 /// A lock of a claim.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClaimLock)]
-pub(crate) struct ClaimLock<'a> {
+pub struct ClaimLock<'a> {
     /// The name of the lock.
     #[schema(min_length = 1, max_length = 512, example = "orders/42")]
-    name: &'a str,
+    pub name: &'a str,
     /// Open enum: exclusive, shared, semaphore.
     #[schema(example = "exclusive")]
-    mode: &'static str,
+    pub mode: &'a str,
     /// The fencing token of the lock, once the claim is granted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(
@@ -143,7 +144,7 @@ pub(crate) struct ClaimLock<'a> {
         maximum = 9007199254740991_i64,
         example = 42
     )]
-    token: Option<u64>,
+    pub token: Option<u64>,
 }
 
 impl<'a> From<&'a ClaimView> for ClaimBody<'a> {
@@ -194,15 +195,15 @@ impl<'a> From<&'a ClaimView> for ClaimBody<'a> {
 }
 
 /// A page of claims.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClaimList)]
-pub(crate) struct ClaimList<'a> {
+pub struct ClaimList<'a> {
     /// The claims, sorted by id.
-    items: Vec<ClaimBody<'a>>,
+    pub items: Vec<ClaimBody<'a>>,
     /// The `cursor` of the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    next_cursor: Option<&'a str>,
+    pub next_cursor: Option<&'a str>,
 }
 
 impl<'a> From<&'a Page<ClaimView>> for ClaimList<'a> {

@@ -1,6 +1,6 @@
 //! JSON about the sidecar itself: its mode, its status and its shutdown.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse};
@@ -27,69 +27,69 @@ fn describe_reason(reason: ModeReason, view: &ModeView) -> String {
 }
 
 /// The mode of the sidecar: what it can do at the moment.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Mode)]
-pub(crate) struct ModeBody {
+pub struct ModeBody<'a> {
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
-    mode: &'static str,
+    pub mode: &'a str,
     /// The same as `mode`, under the name that it has in all responses.
     #[schema(example = "normal")]
-    sidelock_mode: &'static str,
+    pub sidelock_mode: &'a str,
     /// How long the sidecar has been in this mode.
-    since_ms: u64,
+    pub since_ms: u64,
     /// Why the sidecar cannot do everything; absent if it can. Open enum: no-quorum, node-cut-off, leader-unreachable,
     /// leader-silent, slow, core-unreachable, credentials-refused, jeopardy, session-lost, draining, overloaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "no-quorum")]
-    reason: Option<&'static str>,
+    pub reason: Option<&'a str>,
     /// The reason, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    detail: Option<String>,
+    pub detail: Option<String>,
     /// How long ago the sidecar last knew of a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    quorum_seen_ms_ago: Option<u64>,
+    pub quorum_seen_ms_ago: Option<u64>,
     /// The sessions of this sidecar: one with each cluster in use.
-    sessions: Vec<SessionStatusBody>,
+    pub sessions: Vec<SessionStatusBody>,
     /// The mode for the locks of each cluster in use; absent if there is only one cluster. `mode` is the worst of them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    clusters: Vec<ClusterModeBody>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clusters: Vec<ClusterModeBody<'a>>,
 }
 
 /// What the sidecar can do with the locks of one cluster.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ClusterMode)]
-pub(crate) struct ClusterModeBody {
+pub struct ClusterModeBody<'a> {
     /// The name of the cluster.
     #[schema(example = "eu-1")]
-    name: String,
+    pub name: String,
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
-    mode: &'static str,
+    pub mode: &'a str,
     /// As `reason` of the sidecar.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "no-quorum")]
-    reason: Option<&'static str>,
+    pub reason: Option<&'a str>,
 }
 
 /// A session: the lease of this sidecar with the cluster.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Session)]
-pub(crate) struct SessionStatusBody {
+pub struct SessionStatusBody {
     /// The number of the session in the cluster, once it is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    session: Option<u64>,
+    pub session: Option<u64>,
     /// The time until the safe deadline of the session. 0 if it has passed, or if an unused session was not renewed in time for this response.
-    safe_for_ms: u64,
+    pub safe_for_ms: u64,
     /// Deprecated: always 0.
     #[schema(deprecated)]
-    shard: u32,
+    pub shard: u32,
 }
 
-impl From<&ModeView> for ModeBody {
+impl From<&ModeView> for ModeBody<'_> {
     fn from(view: &ModeView) -> Self {
         Self {
             mode: view.status.mode.as_str(),
@@ -107,7 +107,7 @@ impl From<&ModeView> for ModeBody {
     }
 }
 
-impl From<&ClusterMode> for ClusterModeBody {
+impl From<&ClusterMode> for ClusterModeBody<'_> {
     fn from(cluster: &ClusterMode) -> Self {
         Self {
             name: cluster.name.to_string(),
@@ -128,61 +128,62 @@ impl From<&SessionView> for SessionStatusBody {
 }
 
 /// The status of the sidecar, for operators.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Status)]
-pub(crate) struct StatusBody<'a> {
+pub struct StatusBody<'a> {
     /// The version of the sidecar.
-    version: &'static str,
+    pub version: &'a str,
     #[serde(flatten)]
-    mode: ModeBody,
+    pub mode: ModeBody<'a>,
     /// The number of claims that hold their locks.
-    claims_granted: u64,
+    pub claims_granted: u64,
     /// The number of claims that wait.
-    claims_queued: u64,
+    pub claims_queued: u64,
     /// The number of operations that the cluster has not answered yet.
-    in_flight: u64,
+    pub in_flight: u64,
     /// How long the sidecar has been running.
-    uptime_ms: u64,
+    pub uptime_ms: u64,
     /// The text that the sidecar puts before every lock name; empty if there is none.
     #[schema(required = false, example = "shop/")]
-    name_prefix: &'a str,
+    pub name_prefix: &'a str,
     /// Lock names that start with one of these get no `name_prefix`, so other teams share them; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    shared_prefixes: Vec<String>,
+    pub shared_prefixes: Vec<String>,
     /// The memory that apps make the sidecar use.
-    memory: MemoryBody,
+    pub memory: MemoryBody<'a>,
     /// The nodes of the cluster.
-    cores: Vec<CoreNodeBody<'a>>,
+    pub cores: Vec<CoreNodeBody<'a>>,
 }
 
 /// The memory budget of the sidecar, and an estimate of what is in use.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Memory)]
-pub(crate) struct MemoryBody {
+pub struct MemoryBody<'a> {
     /// The budget; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    budget_bytes: Option<u64>,
+    pub budget_bytes: Option<u64>,
     /// The sum of all uses.
-    used_bytes: u64,
+    pub used_bytes: u64,
     /// What the memory is used for. Each use can have three quarters of the budget.
-    uses: Vec<MemoryUseBody>,
+    #[serde(borrow)]
+    pub uses: Vec<MemoryUseBody<'a>>,
 }
 
 /// One use of the sidecar's memory.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = MemoryUse)]
-pub(crate) struct MemoryUseBody {
+pub struct MemoryUseBody<'a> {
     /// Open enum: claims, connections, requests, redis, caches.
     #[schema(example = "claims")]
-    name: &'static str,
+    pub name: &'a str,
     /// The estimated memory.
-    bytes: u64,
+    pub bytes: u64,
     /// How often the budget had no room for more, since the sidecar started.
-    refusals: u64,
+    pub refusals: u64,
 }
 
-impl From<&MemoryBudget> for MemoryBody {
+impl From<&MemoryBudget> for MemoryBody<'_> {
     fn from(budget: &MemoryBudget) -> Self {
         let uses = MemoryUse::ALL.map(|by| MemoryUseBody {
             name: by.as_str(),
@@ -198,19 +199,19 @@ impl From<&MemoryBudget> for MemoryBody {
 }
 
 /// The sidecar's connection to a node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = NodeConnection)]
-pub(crate) struct CoreNodeBody<'a> {
+pub struct CoreNodeBody<'a> {
     /// The address of the node, as HOST:PORT.
-    address: &'a str,
+    pub address: &'a str,
     /// Whether the sidecar is connected to the node.
-    connected: bool,
+    pub connected: bool,
     /// Whether the node reports that it is the leader.
-    leader: bool,
+    pub leader: bool,
     /// The address of the node that carries this connection; absent if it is direct. The direct way has an entry of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    through: Option<&'a str>,
+    pub through: Option<&'a str>,
 }
 
 impl<'a> StatusBody<'a> {
@@ -242,19 +243,19 @@ impl<'a> From<&'a NodeConnectionView> for CoreNodeBody<'a> {
 }
 
 /// The progress of a shutdown.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Drain)]
-pub(crate) struct DrainBody {
+pub struct DrainBody<'a> {
     /// Open enum: draining.
     #[schema(example = "draining")]
-    status: &'static str,
+    pub status: &'a str,
     /// The number of claims that still hold their locks. The sidecar waits for them.
-    claims_granted: u64,
+    pub claims_granted: u64,
     /// How much longer the sidecar waits at most.
-    stops_in_ms: u64,
+    pub stops_in_ms: u64,
 }
 
-impl From<DrainView> for DrainBody {
+impl From<DrainView> for DrainBody<'_> {
     fn from(view: DrainView) -> Self {
         Self {
             status: "draining",

@@ -5,20 +5,21 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use reqwest::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::args::ClaimSpec;
 use super::lease::Lease;
-use crate::admin_client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment};
-use crate::cli::answers::{self, Explanation};
+use crate::admin_client::{Client, ClientError, REQUEST_TIMEOUT, encode_path_segment, parse};
+use crate::api::{ClaimBody, RenewRequestBody};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::config::limits;
+use crate::http::json_object::WholeNumber;
 use crate::platform::backoff::Backoff;
 use crate::platform::clock::{BootClock, Clock, Instant};
 use crate::sidecar::service::ClaimRequest;
 use crate::table::duration::millis;
+use crate::views::explanation::LockExplanationBody;
 
 /// Longest wait that the API allows in one request.
 const WAIT_MAX: Duration = Duration::from_millis(limits::WAIT_MS_MAX);
@@ -40,22 +41,6 @@ pub struct HeldLock {
     pub lease: Lease,
     /// The length of the lease, which a policy may have set.
     pub ttl: Duration,
-}
-
-/// The fields of a claim that `run` needs. Serde names the struct in errors, where users should read "Claim".
-#[derive(Debug, Deserialize)]
-#[serde(expecting = "struct Claim")]
-struct ClaimResponse {
-    // Texts, because later versions may add states and reasons.
-    state: String,
-    reason: Option<String>,
-    token: Option<u64>,
-    expires_in_ms: Option<u64>,
-    safe_for_ms: Option<u64>,
-    #[serde(default)]
-    waited_ms: u64,
-    #[serde(default)]
-    revision: u64,
 }
 
 /// Acquires the lock within the time that `spec` allows. Returns `None` if others hold it for all that time. `id` is
@@ -94,7 +79,7 @@ async fn explain_wait(client: &Client, spec: &ClaimSpec<'_>) -> Infallible {
         tokio::time::sleep(SILENT_WAIT_MAX).await;
         let path = format!("/v1/locks/{}/why", encode_path_segment(name));
         let lock = client.get(&path).await;
-        match lock.and_then(|lock| answers::parse::<Explanation>(&lock)) {
+        match parse::<LockExplanationBody>(&lock.unwrap_or_default()) {
             Ok(lock) if !lock.holders.is_empty() || !lock.queue.is_empty() => {
                 print::note(&format!("waiting for {name}: {}", lock.why))
             }
@@ -237,7 +222,7 @@ async fn accept_grant(
     sent_at: Instant,
     answer: &Value,
 ) -> Result<HeldLock, ClientError> {
-    let claim = parse_claim(answer)?;
+    let claim: ClaimBody = parse(answer)?;
     let token = claim
         .token
         .ok_or_else(|| unexpected_response("the granted claim has no token"))?;
@@ -280,14 +265,14 @@ pub async fn renew(
     stated_ttl: Option<Duration>,
 ) -> Result<Lease, ClientError> {
     let sent_at = BootClock.now();
-    let body = stated_ttl.map_or(json!({}), |ttl| json!({ "ttl_ms": millis(ttl) }));
+    let body = json!(renewal_body(stated_ttl));
     let path = format!("/v1/claims/{id}/renew");
     // The sidecar renews without calling the cluster. If it takes a quarter of the lease, it is better to ask again.
     let timeout = (ttl / 4).clamp(RETRY_INTERVAL, REQUEST_TIMEOUT);
     let answer = client
         .request(Method::POST, &path, Some(&body), timeout)
         .await?;
-    Ok(lease_from_response(sent_at, &parse_claim(&answer)?))
+    Ok(lease_from_response(sent_at, &parse(&answer)?))
 }
 
 /// Waits until the claim has ended and returns its last state. Ignores errors, because the renewals react to them.
@@ -303,8 +288,8 @@ pub async fn wait_for_end(client: &Client, id: &str) -> String {
                 REQUEST_TIMEOUT + REQUEST_TIMEOUT * 2,
             )
             .await;
-        match answer.as_ref().map_err(Clone::clone).and_then(parse_claim) {
-            Ok(claim) => match claim.state.as_str() {
+        match parse::<ClaimBody>(&answer.unwrap_or_default()) {
+            Ok(claim) => match claim.state {
                 "lost" | "expired" | "revoked" | "released" | "cancelled" => {
                     let reason = claim
                         .reason
@@ -331,14 +316,17 @@ pub async fn release_unused(client: &Client, id: &str) -> Result<Value, ClientEr
     release(client, &format!("{id}?unused=true")).await
 }
 
-fn lease_from_response(sent_at: Instant, claim: &ClaimResponse) -> Lease {
+fn lease_from_response(sent_at: Instant, claim: &ClaimBody) -> Lease {
     // Without these fields, the lock counts as unsafe at once.
     let ms = |value: Option<u64>| Duration::from_millis(value.unwrap_or(0));
     Lease::new(sent_at, ms(claim.expires_in_ms), ms(claim.safe_for_ms))
 }
 
-fn parse_claim(answer: &Value) -> Result<ClaimResponse, ClientError> {
-    ClaimResponse::deserialize(answer).map_err(|error| unexpected_response(&error.to_string()))
+pub fn renewal_body(ttl: Option<Duration>) -> RenewRequestBody {
+    RenewRequestBody {
+        ttl_ms: ttl.map(millis).map(WholeNumber),
+        value: None,
+    }
 }
 
 fn unexpected_response(reason: &str) -> ClientError {

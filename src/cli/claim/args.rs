@@ -1,11 +1,12 @@
 //! Options of commands that claim a lock, with the letters of flock(1) where it has them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
+use crate::api::{AppRequestBody, ClaimRequestBody};
 use crate::cli::sidecar_endpoint::SidecarEndpoint;
-use crate::config::{duration, limits};
+use crate::config::duration;
+use crate::http::json_object::{StringMap, WholeNumber};
 use crate::platform::host;
 use crate::table::duration::millis;
 
@@ -97,57 +98,42 @@ impl ClaimSpec<'_> {
     }
 
     /// The body of the request that claims the lock. It leaves out unset fields, so that a policy's defaults apply.
-    pub fn body(&self, wait: Option<Duration>) -> Value {
-        let mut body = self.shared_fields();
-        body["app"] = json!({ "program": self.program, "pid": std::process::id() });
-        match wait {
-            Some(wait) => body["wait_ms"] = json!(millis(wait)),
-            None => body["wait_forever"] = json!(true),
+    pub fn body(&self, wait: Option<Duration>) -> ClaimRequestBody {
+        let args = self.args;
+        let ms = |time: Option<Duration>| time.map(millis).map(WholeNumber);
+        let needs_default = self.is_durable && self.ttl.is_none();
+        let app = AppRequestBody {
+            program: Some(self.program.to_owned()),
+            pid: Some(WholeNumber(std::process::id().into())),
+            ..AppRequestBody::default()
+        };
+        ClaimRequestBody {
+            lock: Some(args.name.clone()),
+            mode: args.shared.then(|| "shared".to_owned()),
+            permits: args.permits.map(|it| WholeNumber(it.permits.into())),
+            limit: args.permits.map(|it| WholeNumber(it.limit.into())),
+            ttl_ms: ms(self.first_ttl()),
+            default_ttl_ms: ms(needs_default.then_some(DURABLE_TTL_DEFAULT)),
+            wait_ms: ms(wait),
+            wait_forever: wait.is_none().then_some(true),
+            app: Some(app.into()),
+            metadata: Some(self.metadata().into()),
+            value: args.value.clone(),
+            min_hold_ms: ms(args.min_hold),
+            max_hold_ms: ms(args.max_hold),
+            durable: self.is_durable.then_some(true),
+            ..ClaimRequestBody::default()
         }
-        if self.is_durable && self.ttl.is_none() {
-            body["default_ttl_ms"] = json!(millis(DURABLE_TTL_DEFAULT));
-        }
-        body
-    }
-
-    fn shared_fields(&self) -> Value {
-        let mut body = json!({
-            "lock": self.args.name,
-            "metadata": self.metadata(),
-        });
-        if let Some(ttl) = self.first_ttl() {
-            body["ttl_ms"] = json!(millis(ttl));
-        }
-        if self.is_durable {
-            body["durable"] = json!(true);
-        }
-        if self.args.shared {
-            body["mode"] = json!("shared");
-        }
-        if let Some(SemaphorePermits { permits, limit }) = self.args.permits {
-            body["permits"] = json!(permits);
-            body["limit"] = json!(limit);
-        }
-        if let Some(min_hold) = self.args.min_hold {
-            body["min_hold_ms"] = json!(millis(min_hold));
-        }
-        if let Some(max_hold) = self.args.max_hold {
-            body["max_hold_ms"] = json!(millis(max_hold));
-        }
-        if let Some(value) = &self.args.value {
-            body["value"] = json!(value);
-        }
-        body
     }
 
     /// Metadata for operators: host, process and program. Arguments may contain secrets and are left out.
-    fn metadata(&self) -> Value {
+    fn metadata(&self) -> StringMap {
         let shorten = |text: &str| text.chars().take(60).collect::<String>();
-        json!({
-            "host": shorten(&host::name()),
-            "pid": std::process::id().to_string(),
-            "command": shorten(self.program),
-        })
+        StringMap(BTreeMap::from([
+            ("host".to_owned(), shorten(&host::name())),
+            ("pid".to_owned(), std::process::id().to_string()),
+            ("command".to_owned(), shorten(self.program)),
+        ]))
     }
 }
 

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::fleet_member::stand_alone;
 use super::test_cluster::TestCluster;
-use crate::admin_client::{Client, ClientError, ServerKind, encode_path_segment};
-use crate::cli::answers::{self, ListedSession, Lock, Page, PrefixRule};
+use crate::admin_client::{Client, ClientError, ServerKind, encode_path_segment, parse};
 use crate::cli::exit::Failure;
 use crate::cli::operator::routing::coverage::note_other_backups;
 use crate::core::backup::reader::BackupReader;
+use crate::http::closure_bodies::ClosureList;
 use crate::platform::clock::{BootClock, Clock};
 use crate::sidecar::runtime::driver::{Config, Driver};
 use crate::sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ClaimView, TraceContext};
@@ -23,6 +23,8 @@ use crate::table::Table;
 use crate::table::claim::{LockRequest, Mode};
 use crate::table::id::{ClaimId, LockName};
 use crate::views::cluster::ClusterStatusBody;
+use crate::views::locks::LockBody;
+use crate::views::sessions::SessionList;
 
 /// A check that takes longer has failed.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -148,7 +150,8 @@ impl Drill {
     }
 
     async fn check_sessions(&mut self) -> CheckResult {
-        let sessions: Page<ListedSession> = self.read("/v1/sessions").await?;
+        let sessions = self.read("/v1/sessions").await?;
+        let sessions: SessionList = parse_body(&sessions)?;
         let is_old = |id: &u64| self.before.sessions().any(|(old, _)| old.0 == *id);
         match sessions.items.iter().map(|it| it.session).find(is_old) {
             None => Ok(format!("{} have ended", self.before.sessions().count())),
@@ -164,7 +167,8 @@ impl Drill {
             "/v1/locks/{}?consistency=linearizable",
             encode_path_segment(name.as_str())
         );
-        let lock: Lock = self.read(&path).await?;
+        let lock = self.read(&path).await?;
+        let lock: LockBody = parse_body(&lock)?;
         match !lock.holders.is_empty() {
             true => Ok(format!(
                 "{}, such as that of {name}",
@@ -208,7 +212,8 @@ impl Drill {
     }
 
     async fn check_failover(&mut self) -> CheckResult {
-        let status: ClusterStatusBody = self.read("/v1/cluster").await?;
+        let status = self.read("/v1/cluster").await?;
+        let status: ClusterStatusBody = parse_body(&status)?;
         let leader = status.leader.unwrap_or(0);
         self.cluster.kill(usize::from(leader));
         let began = BootClock.now();
@@ -221,9 +226,10 @@ impl Drill {
 
     /// Closures and policies of the backup must not stop the drill.
     async fn open_all_locks(&self) -> Result<(), String> {
-        let closures: Page<PrefixRule> = self.read("/v1/closures").await?;
+        let closures = self.read("/v1/closures").await?;
+        let closures: ClosureList = parse_body(&closures)?;
         for closure in closures.items {
-            let prefix = encode_path_segment(&closure.prefix);
+            let prefix = encode_path_segment(closure.prefix);
             let path = format!("/v1/closures/{prefix}");
             self.change(reqwest::Method::DELETE, &path).await?;
         }
@@ -265,15 +271,18 @@ impl Drill {
     }
 
     /// Reads from the leader.
-    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        let answer = call(&self.cluster, reqwest::Method::GET, path, None).await?;
-        answers::parse(&answer).map_err(|error| format!("{path}: {}", Failure::from(error).message))
+    async fn read(&self, path: &str) -> Result<Value, String> {
+        call(&self.cluster, reqwest::Method::GET, path, None).await
     }
 
     async fn change(&self, method: reqwest::Method, path: &str) -> Result<(), String> {
         let body = (method == reqwest::Method::PUT).then(|| Value::Object(Default::default()));
         call(&self.cluster, method, path, body).await.map(drop)
     }
+}
+
+fn parse_body<'a, T: Deserialize<'a>>(answer: &'a Value) -> Result<T, String> {
+    parse(answer).map_err(|error| Failure::from(error).message)
 }
 
 /// Any node leads to the leader. Repeats the request while there is none.
@@ -301,7 +310,7 @@ async fn call(
 /// Comes before any other change, and before the sidecar starts, so that nothing reaches a real cluster.
 async fn leave_fleet(cluster: &TestCluster, before: &Table) -> Result<(), String> {
     let fleet = call(cluster, reqwest::Method::GET, "/v1/fleet", None).await?;
-    let fleet = serde_json::from_value(fleet).map_err(|error| error.to_string())?;
+    let fleet = parse_body(&fleet)?;
     let locks = [
         LOCKS,
         first_durable_lock(before).map_or(LOCKS, LockName::as_str),

@@ -4,7 +4,8 @@ use std::num::NonZeroUsize;
 
 use super::lock_requests::fetch_list;
 use crate::admin_client::lock_client::LockClient;
-use crate::cli::answers::{self, ListedClaim};
+use crate::admin_client::parse_all;
+use crate::api::ClaimBody;
 use crate::cli::exit::CommandResult;
 use crate::cli::print;
 use crate::cli::sidecar_endpoint::SidecarEndpoint;
@@ -37,12 +38,9 @@ async fn list(args: ListClaimsArgs) -> CommandResult {
     let client = LockClient::Sidecar(args.sidecar.client()?);
     let list = fetch_list(&client, "/v1/claims", "", args.limit.get()).await?;
     if args.json {
-        return print::json(&list.to_json());
+        return print::json(&list);
     }
-    let rows = answers::parse_all(&list.items)?
-        .iter()
-        .map(claim_row)
-        .collect();
+    let rows = parse_all(&list.items)?.iter().map(claim_row).collect();
     print::table(
         &["CLAIM", "STATE", "LOCKS", "TOKEN", "EXPIRES IN", "SAFE FOR"],
         rows,
@@ -50,19 +48,19 @@ async fn list(args: ListClaimsArgs) -> CommandResult {
     )
 }
 
-fn claim_row(claim: &ListedClaim) -> Vec<String> {
+fn claim_row(claim: &ClaimBody) -> Vec<String> {
     let locks = &claim.locks;
-    let names: Vec<String> = locks.iter().map(|lock| lock.name.clone()).collect();
+    let names: Vec<&str> = locks.iter().map(|lock| lock.name).collect();
     let tokens: Vec<String> = locks
         .iter()
         .map(|lock| print::optional(lock.token))
         .collect();
     let state = match &claim.reason {
         Some(reason) => format!("{} ({reason})", claim.state),
-        None => claim.state.clone(),
+        None => claim.state.to_owned(),
     };
     vec![
-        claim.claim_id.clone(),
+        claim.claim_id.to_owned(),
         state,
         names.join(", "),
         tokens.join(", "),

@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use super::core_endpoint::CoreEndpoint;
 use super::routing::targets::{ClusterChoice, Targets, note_other_clusters};
-use crate::admin_client::{Client, encode_path_segment};
-use crate::cli::answers::{self, Page};
+use crate::admin_client::{Client, encode_path_segment, parse};
 use crate::cli::exit::{CommandResult, Failure, OK};
 use crate::cli::layout;
 use crate::cli::print;
 use crate::config::duration;
+use crate::http::closure_bodies::CloseBody;
 use crate::platform::clock::{BootClock, Clock};
-use crate::table::duration::millis;
+use crate::table::duration::millis_u32;
 use crate::table::views::locks::PAGE_MAX;
+use crate::views::locks::LockList;
 
 /// How often `close` looks whether locks are still held.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -66,15 +65,14 @@ pub async fn close(args: CloseArgs) -> CommandResult {
     if args.dry_run {
         return print_holders(&targets, prefix).await;
     }
-    let mut body = json!({
-        "prefix": prefix,
-        "reason": args.reason,
-        "grace_ms": millis(args.grace),
-        "revoke": args.revoke,
-    });
-    if args.force {
-        body["force"] = true.into(); // nodes of earlier releases refuse the field
-    }
+    let body = CloseBody {
+        prefix: Some(prefix.clone()),
+        reason: Some(args.reason),
+        grace_ms: Some(millis_u32(args.grace)),
+        revoke: Some(args.revoke),
+        // Nodes of 0.3.0 refuse the field.
+        force: args.force.then_some(true),
+    };
     let close = async |node: Client| Ok(node.post("/v1/closures", &body).await?);
     targets.covered.change_all(close).await?;
     let mut names = Vec::new();
@@ -147,19 +145,16 @@ async fn count_held(node: &Client, prefix: &str, enough: u64) -> Result<HeldLock
         format!("/v1/locks?prefix={prefix}&state=held&limit={limit}&consistency=linearizable");
     let (mut path, mut held) = (first.clone(), HeldLocks::default());
     loop {
-        let page: Page<Value> = answers::parse(&node.get(&path).await?)?;
+        let page = node.get(&path).await?;
+        let page: LockList = parse(&page)?;
         held.locks += page.items.len() as u64;
-        let holders = page
-            .items
-            .iter()
-            .filter_map(|lock| lock["holders"].as_array());
-        for holder in holders.flatten() {
-            let sidecar = print::field_text(&holder["identity"]);
+        for holder in page.items.iter().flat_map(|lock| &lock.holders) {
+            let sidecar = holder.identity.to_owned();
             *held.by_sidecar.entry(sidecar).or_default() += 1;
         }
         // A node looks at only so many locks for one page, so a page can be empty.
         match page.next_cursor.filter(|_| held.locks < enough) {
-            Some(next) => path = format!("{first}&cursor={}", encode_path_segment(&next)),
+            Some(next) => path = format!("{first}&cursor={}", encode_path_segment(next)),
             None => return Ok(held),
         }
     }

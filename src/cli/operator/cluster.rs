@@ -8,9 +8,8 @@ use serde_json::Value;
 use super::core_endpoint::CoreEndpoint;
 use super::routing::targets::note_other_clusters;
 use super::table_usage::print_usage;
-use crate::admin_client::Client;
 use crate::admin_client::cluster::change_members;
-use crate::cli::answers;
+use crate::admin_client::{Client, parse};
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::print;
@@ -83,7 +82,7 @@ pub async fn run(args: Args) -> CommandResult {
             let answer = client.get("/v1/cluster").await?;
             print_status(&answer, args.json)?;
             note_other_clusters(&client, "see `sidelock fleet status`").await;
-            return check_quorum(&client, &answers::parse(&answer)?).await;
+            return check_quorum(&client, &parse(&answer)?).await;
         }
         Command::Usage => {
             print_usage(&client.get("/v1/cluster").await?, args.json)?;
@@ -130,7 +129,7 @@ async fn check_quorum(node: &Client, status: &ClusterStatusBody) -> CommandResul
 
 /// Prints the cluster. Fails if the node knows no members, because then it belongs to no cluster.
 fn print_status(answer: &Value, as_json: bool) -> CommandResult {
-    let status: ClusterStatusBody = answers::parse(answer)?;
+    let status: ClusterStatusBody = parse(answer)?;
     if as_json {
         print::json(answer)?;
     } else {

@@ -1,11 +1,8 @@
 //! `sidelock consents`: decides about claims that need the consent of others.
 
-use reqwest::Method;
-use serde_json::json;
-
-use super::routing::coverage::{SILENT_AT_SIDECAR, missing_clusters, note_missing};
-use crate::admin_client::{REQUEST_TIMEOUT, encode_path_segment};
-use crate::cli::answers;
+use super::routing::coverage::note_silent;
+use crate::admin_client::{encode_path_segment, parse};
+use crate::api::ConsentRequestBody;
 use crate::cli::exit::{self, CommandResult};
 use crate::cli::print;
 use crate::cli::sidecar_endpoint::SidecarEndpoint;
@@ -51,13 +48,11 @@ pub async fn run(command: Command) -> CommandResult {
 
 async fn list(args: ListArgs) -> CommandResult {
     let answer = args.sidecar.client()?.get("/v1/consents").await?;
-    for cluster in missing_clusters(&answer) {
-        note_missing(&cluster, SILENT_AT_SIDECAR);
-    }
+    let list: ConsentList = parse(&answer)?;
+    note_silent(&list.missing_clusters);
     if args.json {
         return print::json(&answer);
     }
-    let list: ConsentList = answers::parse(&answer)?;
     let rows = list.items.into_iter().map(consent_row).collect();
     print::table(
         &["ID", "LOCKS", "CLAIMANT", "AGREED", "NEEDED"],
@@ -79,9 +74,10 @@ fn consent_row(item: ConsentItem) -> Vec<String> {
 async fn vote(args: VoteArgs, approves: bool) -> CommandResult {
     let client = args.sidecar.client()?;
     let path = format!("/v1/claims/{}/consent", encode_path_segment(&args.id));
-    let body = json!({ "approve": approves, "reason": args.reason });
-    client
-        .request(Method::POST, &path, Some(&body), REQUEST_TIMEOUT)
-        .await?;
+    let body = ConsentRequestBody {
+        approve: Some(approves),
+        reason: Some(args.reason),
+    };
+    client.post(&path, &body).await?;
     Ok(exit::OK)
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use reqwest::Method;
 
-use crate::admin_client::{ClientError, REQUEST_TIMEOUT};
-use crate::cli::answers::{self, DrainProgress};
+use crate::admin_client::{ClientError, REQUEST_TIMEOUT, parse};
+use crate::api::DrainBody;
 use crate::cli::exit::{CommandResult, OK};
 use crate::cli::print;
 use crate::cli::sidecar_endpoint::SidecarEndpoint;
@@ -33,8 +33,8 @@ pub async fn run(args: Args) -> CommandResult {
         let answer = client
             .request(Method::POST, "/v1/drain", None, REQUEST_TIMEOUT)
             .await;
-        let progress: DrainProgress = match answer {
-            Ok(progress) => answers::parse(&progress)?,
+        let answer = match answer {
+            Ok(answer) => answer,
             // The sidecar accepted the drain earlier and no longer listens, so it has finished.
             Err(ClientError::NotConnected(_) | ClientError::Unreachable(_))
                 if reported_holders.is_some() =>
@@ -43,9 +43,10 @@ pub async fn run(args: Args) -> CommandResult {
             }
             Err(error) => return Err(error.into()),
         };
+        let progress: DrainBody = parse(&answer)?;
         let holders = progress.claims_granted;
         if reported_holders != Some(holders) {
-            let time_left = print::format_millis(progress.stops_in_ms);
+            let time_left = print::format_millis(Some(progress.stops_in_ms));
             print::line(&format!(
                 "draining: {holders} holders left; stops within {time_left}"
             ))?;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::history_reader::{HistoryReader, HistorySelection};
 use super::lock_requests::RequestArgs;
-use super::routing::coverage::MergedList;
-use crate::cli::answers::{ClaimedLock, HistoryRecord};
-use crate::cli::exit::{CommandResult, Failure, OK};
+use crate::admin_client::{Page, parse};
+use crate::cli::exit::{CommandResult, OK};
 use crate::cli::print;
 use crate::config::duration;
 use crate::views::claim_name::claim_name;
+use crate::views::history::{HistoryItemBody, HistoryLock};
 
 /// How often `--follow` asks for new records.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
@@ -51,15 +51,17 @@ async fn print_history(args: Args) -> CommandResult {
     };
     let mut reader = HistoryReader::new(args.request.client().await?, selection).await?;
     let prints_json = args.request.prints_json();
-    let mut items = Vec::new();
+    let mut list = Page::default();
     let mut is_empty = true;
     loop {
         let page = reader.next_page().await?;
         is_empty &= page.is_empty();
-        match (prints_json, args.follow) {
-            (true, false) => items.extend(page.into_iter().map(|(_, json)| json)),
-            (true, true) => print_lines(&page, |(_, json)| json.to_string())?,
-            (false, _) => print_lines(&page, |(record, _)| record_line(record))?,
+        for record in page {
+            match (prints_json, args.follow) {
+                (true, false) => list.items.push(record),
+                (true, true) => _ = print::line(&record.to_string())?,
+                (false, _) => _ = print::line(&record_line(&parse(&record)?))?,
+            }
         }
         if reader.has_more() {
             continue;
@@ -70,8 +72,8 @@ async fn print_history(args: Args) -> CommandResult {
         tokio::time::sleep(FOLLOW_INTERVAL).await;
     }
     if prints_json {
-        let missing = reader.missing;
-        return print::json(&MergedList { items, missing }.to_json());
+        list.missing_clusters = reader.missing;
+        return print::json(&list);
     }
     if is_empty {
         print::note("no records");
@@ -79,14 +81,7 @@ async fn print_history(args: Args) -> CommandResult {
     Ok(OK)
 }
 
-fn print_lines<T>(items: &[T], format: impl Fn(&T) -> String) -> Result<(), Failure> {
-    for item in items {
-        print::line(&format(item))?;
-    }
-    Ok(())
-}
-
-pub(super) fn time_text(item: &HistoryRecord) -> String {
+pub(super) fn time_text(item: &HistoryItemBody) -> String {
     match &item.time {
         Some(time) => time.replacen('T', " ", 1),
         None => "(time unknown)".to_owned(),
@@ -94,11 +89,11 @@ pub(super) fn time_text(item: &HistoryRecord) -> String {
 }
 
 /// A record for people: when, what, which locks, who, and the details.
-pub(super) fn record_line(item: &HistoryRecord) -> String {
-    let time = time_text(item);
-    let lock = |lock: &ClaimedLock| match lock.token {
+pub(super) fn record_line(item: &HistoryItemBody) -> String {
+    let (time, app) = (time_text(item), item.app.unwrap_or_default());
+    let lock = |lock: &HistoryLock| match lock.token {
         Some(token) => format!("{} (token {token})", lock.name),
-        None => lock.name.clone(),
+        None => lock.name.to_owned(),
     };
     let locks: Vec<String> = item.locks.iter().map(lock).collect();
     let labelled = |label: &str, text: &str| match text {
@@ -106,13 +101,13 @@ pub(super) fn record_line(item: &HistoryRecord) -> String {
         text => format!("{label} {text}"),
     };
     let details = [
-        item.cause.clone(),
+        print::optional(item.cause),
         labelled("waited", &print::format_millis(item.waited_ms)),
         labelled("held", &print::format_millis(item.held_ms)),
-        item.note.clone(),
-        item.app.process(),
-        labelled("at", &item.app.call_site),
-        labelled("trace", &item.trace_id),
+        item.note.to_owned(),
+        app.process(),
+        labelled("at", app.call_site),
+        labelled("trace", item.trace_id),
     ];
     let details = details.into_iter().filter(|detail| !detail.is_empty());
     let details: Vec<String> = details.collect();
@@ -120,12 +115,7 @@ pub(super) fn record_line(item: &HistoryRecord) -> String {
         "{time:<24}  {:<11}  {}  {} on {}  {}",
         item.event,
         locks.join(", "),
-        claim_name(
-            &item.owner,
-            &item.app.service,
-            &item.app.program,
-            &item.claim_id
-        ),
+        claim_name(item.owner, app.service, app.program, item.claim_id),
         item.identity,
         details.join(", ")
     );

@@ -6,18 +6,22 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::Value;
 
-use super::routing::coverage::{missing_clusters, note_missing};
+use super::routing::coverage::note_missing;
 use super::routing::targets::Targets;
 use crate::admin_client::cluster::ClusterClient;
 use crate::admin_client::lock_client::LockClient;
-use crate::admin_client::{Client, ClientError, encode_path_segment};
-use crate::cli::answers::{self, HistoryRecord, Page};
+use crate::admin_client::{Client, ClientError, Page, encode_path_segment, parse};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::table::views::locks::PAGE_MAX;
+use crate::views::history::{HistoryItemBody, HistoryList};
 
-/// A record with the JSON in which it came.
-type Entry = (HistoryRecord, Value);
+/// A record as it came, with its place in the order.
+struct Entry {
+    time: Option<String>,
+    revision: u64,
+    json: Value,
+}
 
 pub struct HistorySelection {
     /// A lock, or a prefix that ends with `/`.
@@ -65,7 +69,7 @@ impl HistoryReader {
     }
 
     /// The next records, oldest first. There may be none although more follow.
-    pub async fn next_page(&mut self) -> Result<Vec<Entry>, Failure> {
+    pub async fn next_page(&mut self) -> Result<Vec<Value>, Failure> {
         if !self.has_more() {
             for cluster in &mut self.clusters {
                 cluster.has_more = true;
@@ -75,7 +79,7 @@ impl HistoryReader {
         self.add_other_clusters();
         let mut entries = Vec::new();
         while let Some(entry) = self.take_oldest() {
-            entries.push(entry);
+            entries.push(entry.json);
         }
         Ok(entries)
     }
@@ -125,7 +129,7 @@ impl HistoryReader {
         }
         let by_time = self.selection.lock().is_none();
         let heads = self.clusters.iter().enumerate().filter_map(|(index, it)| {
-            let (record, _) = it.unread.front()?;
+            let record = it.unread.front()?;
             Some((
                 record.time.as_ref().filter(|_| by_time),
                 record.revision,
@@ -150,7 +154,7 @@ impl HistorySelection {
     }
 
     /// The server selects a prefix, not a name.
-    fn contains(&self, record: &HistoryRecord) -> bool {
+    fn contains(&self, record: &HistoryItemBody) -> bool {
         let mut locks = record.locks.iter();
         self.lock()
             .is_none_or(|name| locks.any(|lock| lock.name == name))
@@ -209,25 +213,30 @@ impl ClusterHistory {
             return Ok(());
         }
         self.has_more = false;
-        let page = self.fetch(selection.path(self.after)).await?;
-        self.others = missing_clusters(&page);
-        if page["dropped_up_to"].is_u64() && !std::mem::replace(&mut self.is_gap_noted, true) {
+        let answer = self.fetch(selection.path(self.after)).await?;
+        let page: HistoryList = parse(&answer)?;
+        self.others = page.missing_clusters;
+        if page.dropped_up_to.is_some() && !std::mem::replace(&mut self.is_gap_noted, true) {
             let of = self.source.name().map(|name| format!(" of cluster {name}"));
             print::note(&format!(
                 "earlier records may be missing: the history{} was full, and has dropped some",
                 of.unwrap_or_default()
             ));
         }
-        let page: Page<Value> = answers::parse(&page)?;
-        let records: Vec<HistoryRecord> = answers::parse_all(&page.items)?;
         let next = page.next_cursor.and_then(|next| next.parse().ok());
         self.has_more = next.is_some();
-        let last = records.last().map(|record| record.revision);
+        let last = page.items.last().map(|record| record.revision);
         // The first record follows the session of its sidecar, so no record has the revision 1.
         self.after = next.or(last).unwrap_or(1).max(self.after);
-        let entries = records.into_iter().zip(page.items);
-        self.unread
-            .extend(entries.filter(|(it, _)| selection.contains(it)));
+        for (record, json) in page.items.into_iter().zip(parse::<Page>(&answer)?.items) {
+            if selection.contains(&record) {
+                self.unread.push_back(Entry {
+                    time: record.time,
+                    revision: record.revision,
+                    json,
+                });
+            }
+        }
         Ok(())
     }
 

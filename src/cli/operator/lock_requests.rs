@@ -1,17 +1,15 @@
 //! Options and paged lists that the commands `locks` and `claims` share.
 
-use serde_json::Value;
-
-use super::routing::coverage::{MergedList, SILENT_AT_SIDECAR, missing_clusters};
+use super::routing::coverage::note_silent;
 use super::routing::lock_endpoint::LockEndpoint;
 use super::routing::targets::Targets;
 use crate::admin_client::lock_client::LockClient;
 use crate::admin_client::staleness::Staleness;
-use crate::admin_client::{Client, encode_path_segment};
-use crate::cli::answers::{self, Page};
+use crate::admin_client::{Client, Page, encode_path_segment, parse};
 use crate::cli::exit::Failure;
 use crate::cli::print;
 use crate::table::views::locks::PAGE_MAX;
+use crate::views::locks::LockBody;
 
 #[derive(Debug, clap::Args)]
 pub struct RequestArgs {
@@ -59,7 +57,7 @@ pub async fn fetch_list(
     path: &str,
     query: &str,
     limit: usize,
-) -> Result<MergedList, Failure> {
+) -> Result<Page, Failure> {
     let path = format!("{path}?{query}");
     let mut pages = match client {
         LockClient::Sidecar(_) => fetch_pages(client, &path, limit).await?,
@@ -79,12 +77,12 @@ pub async fn fetch_list(
 
 #[derive(Default)]
 struct FetchedPages {
-    list: MergedList,
+    list: Page,
     oldest: Option<Staleness>,
     has_more: bool,
 }
 
-/// Merges the lists by `name`. Fails only if no cluster answers.
+/// Merges lists of locks by name. Fails only if no cluster answers.
 async fn fetch_from_clusters(
     node: &Client,
     path: &str,
@@ -94,14 +92,14 @@ async fn fetch_from_clusters(
     let fetch = async |node| fetch_pages(&node, path, limit).await;
     let (parts, missing) = targets.gather(fetch).await?;
     let mut all = FetchedPages::default();
-    all.list.missing = missing;
+    all.list.missing_clusters = missing;
     for (_, pages) in parts {
         all.list.items.extend(pages.list.items);
         all.oldest = Staleness::older(all.oldest, pages.oldest);
         all.has_more |= pages.has_more;
     }
     let items = &mut all.list.items;
-    items.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    items.sort_by_cached_key(|it| parse(it).ok().map(|lock: LockBody| lock.name.to_owned()));
     Ok(all)
 }
 
@@ -117,12 +115,13 @@ async fn fetch_pages(
         let path = format!("{path}&limit={size}{from}");
         let (answer, staleness) = client.get_page(&path).await?;
         pages.oldest = Staleness::older(pages.oldest, staleness);
+        let answer: Page = parse(&answer)?;
         if matches!(client, LockClient::Sidecar(_)) {
-            for cluster in missing_clusters(&answer) {
-                pages.list.add_missing(cluster, SILENT_AT_SIDECAR);
-            }
+            let mut silent = answer.missing_clusters;
+            silent.retain(|it| !pages.list.missing_clusters.contains(it));
+            note_silent(&silent);
+            pages.list.missing_clusters.extend(silent);
         }
-        let answer: Page<Value> = answers::parse(&answer)?;
         pages.list.items.extend(answer.items);
         let next = answer.next_cursor.as_deref();
         cursor = next.map(|next| format!("&cursor={}", encode_path_segment(next)));

@@ -2,16 +2,18 @@
 
 use std::num::NonZeroUsize;
 
-use serde_json::json;
-
 use super::closures::{CloseArgs, OpenArgs, close, open};
 use super::lock_requests::{GetLockArgs, RequestArgs, fetch_list};
 use super::why;
-use crate::admin_client::encode_path_segment;
 use crate::admin_client::staleness::Staleness;
-use crate::cli::answers::{self, BreakResult, Lock, LockClaim, TokenCheck};
+use crate::admin_client::{encode_path_segment, parse, parse_all};
 use crate::cli::exit::{CommandResult, FAILED, OK};
 use crate::cli::print;
+use crate::http::json_object::WholeNumber;
+use crate::http::locks::action_bodies::{
+    BreakRequestBody, BreakResultBody, VerifyRequestBody, VerifyResultBody,
+};
+use crate::views::locks::LockBody;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -91,16 +93,13 @@ async fn list(args: ListLocksArgs) -> CommandResult {
     let client = args.request.client().await?;
     let list = fetch_list(&client, "/v1/locks", &query, args.limit.get()).await?;
     if args.request.prints_json() {
-        return print::json(&list.to_json());
+        return print::json(&list);
     }
-    let rows = answers::parse_all(&list.items)?
-        .iter()
-        .map(lock_row)
-        .collect();
+    let rows = parse_all(&list.items)?.iter().map(lock_row).collect();
     print::table(
         &["NAME", "STATE", "HOLDER", "TOKEN", "SIDECAR", "WAITERS"],
         rows,
-        match list.missing.is_empty() {
+        match list.missing_clusters.is_empty() {
             true => "no locks in use",
             false => "no locks in use in the clusters that have answered",
         },
@@ -108,18 +107,18 @@ async fn list(args: ListLocksArgs) -> CommandResult {
 }
 
 /// Shows a lock on one line: the first holder, and the number of further ones.
-fn lock_row(lock: &Lock) -> Vec<String> {
+fn lock_row(lock: &LockBody) -> Vec<String> {
     let holder = lock.holders.first();
     let more = match lock.holder_count {
         0 | 1 => String::new(),
         count => format!(" +{}", count - 1),
     };
     vec![
-        lock.name.clone(),
-        lock.state.clone(),
-        print::optional(holder.map(|it| &it.claim_id)) + &more,
-        print::optional(holder.and_then(|it| it.token)),
-        print::optional(holder.map(|it| &it.identity)),
+        lock.name.to_owned(),
+        lock.state.to_owned(),
+        print::optional(holder.map(|it| it.claim_id)) + &more,
+        print::optional(holder.map(|it| it.token)),
+        print::optional(holder.map(|it| it.identity)),
         lock.queue_length.to_string(),
     ]
 }
@@ -128,8 +127,8 @@ async fn get(args: GetLockArgs) -> CommandResult {
     let client = args.request.client().await?;
     let path = format!("/v1/locks/{}", encode_path_segment(&args.name));
     let answer = client.get(&path).await?;
-    let lock: Lock = answers::parse(&answer)?;
-    if let Some(staleness) = Staleness::unless_current(&lock.consistency, lock.age_ms) {
+    let lock: LockBody = parse(&answer)?;
+    if let Some(staleness) = Staleness::unless_current(lock.consistency, lock.age_ms) {
         print::note(&staleness.describe());
     }
     if args.request.prints_json() {
@@ -139,22 +138,17 @@ async fn get(args: GetLockArgs) -> CommandResult {
         "{}: {}, {} waiting",
         lock.name, lock.state, lock.queue_length
     ))?;
-    let (shown, holders) = (lock.holders.len(), lock.holder_count);
+    let (shown, holders) = (lock.holders.len(), lock.holder_count as usize);
     if holders > shown {
         print::note(&format!("these are the first {shown} of {holders} holders"));
     }
-    let claim_row = |role: &str, item: &LockClaim| {
-        vec![
-            role.to_owned(),
-            item.claim_id.clone(),
-            item.mode.clone(),
-            print::optional(item.token),
-            item.owner.clone(),
-            item.identity.clone(),
-        ]
-    };
-    let holders = lock.holders.iter().map(|holder| claim_row("holds", holder));
-    let queue = lock.queue.iter().map(|waiter| claim_row("waits", waiter));
+    let row = |cells: [&str; 6]| Vec::from(cells.map(str::to_owned));
+    let holders = lock.holders.iter().map(|it| {
+        let token = it.token.to_string();
+        row(["holds", it.claim_id, it.mode, &token, it.owner, it.identity])
+    });
+    let queue = lock.queue.iter();
+    let queue = queue.map(|it| row(["waits", it.claim_id, it.mode, "", it.owner, it.identity]));
     let rows: Vec<_> = holders.chain(queue).collect();
     if rows.is_empty() {
         return Ok(OK);
@@ -170,12 +164,15 @@ async fn get(args: GetLockArgs) -> CommandResult {
 async fn break_lock(args: BreakLockArgs) -> CommandResult {
     let client = args.request.client().await?;
     let path = format!("/v1/locks/{}/break", encode_path_segment(&args.name));
-    let body = json!({ "reason": args.reason, "force": args.force });
+    let body = BreakRequestBody {
+        reason: Some(args.reason),
+        force: Some(args.force),
+    };
     let answer = client.post(&path, &body).await?;
     if args.request.prints_json() {
         return print::json(&answer);
     }
-    let result: BreakResult = answers::parse(&answer)?;
+    let result: BreakResultBody = parse(&answer)?;
     print::line(&format!(
         "{}: {}; {}",
         args.name, result.outcome, result.detail
@@ -185,9 +182,11 @@ async fn break_lock(args: BreakLockArgs) -> CommandResult {
 async fn verify_token(args: VerifyTokenArgs) -> CommandResult {
     let client = args.request.client().await?;
     let path = format!("/v1/locks/{}/verify", encode_path_segment(&args.name));
-    let body = json!({ "token": args.token });
+    let body = VerifyRequestBody {
+        token: Some(WholeNumber(args.token)),
+    };
     let answer = client.post(&path, &body).await?;
-    let check: TokenCheck = answers::parse(&answer)?;
+    let check: VerifyResultBody = parse(&answer)?;
     if args.request.prints_json() {
         print::json(&answer)?;
     } else {

@@ -14,8 +14,7 @@ use super::policy_warnings::{
 use super::routing::coverage::note_missing;
 use super::routing::targets::{ClusterChoice, Targets};
 use crate::admin_client::fleet::allow_absent;
-use crate::admin_client::{Client, REQUEST_TIMEOUT, encode_path_segment};
-use crate::cli::answers;
+use crate::admin_client::{Client, REQUEST_TIMEOUT, encode_path_segment, parse};
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::print;
 use crate::cli::sidecar_endpoint::SidecarEndpoint;
@@ -24,6 +23,7 @@ use crate::table::apply::policy_set::{differences, single_changes};
 use crate::table::command::PolicySet;
 use crate::table::fleet::hash_slot::HashSlot;
 use crate::table::version::Feature;
+use crate::views::cluster::ClusterStatusBody;
 use crate::views::policies::{OrderRule, PolicyBody, PolicyList, PolicyReplacement};
 
 /// Show and set rules for locks by name prefix
@@ -119,8 +119,8 @@ async fn read(node: &Client, only: Option<&str>, path: &str) -> Result<Value, Fa
 }
 
 fn list(answer: Value, as_json: bool) -> CommandResult {
-    let list = answers::parse::<PolicyList>(&answer);
-    // JSON also shows the policies of a later release, whose fields are unknown here.
+    let list = parse::<PolicyList>(&answer);
+    // JSON also shows the policies of a later release, whose values are unknown here.
     if let Ok(list) = &list {
         warn_of_mistakes(&list.items);
     }
@@ -128,6 +128,9 @@ fn list(answer: Value, as_json: bool) -> CommandResult {
         return print::json(&answer);
     }
     let list = list?;
+    if PolicyList::deserialize(&answer).is_err() {
+        print::note("some policies have rules of a later release: --json shows them");
+    }
     let rows = list.items.into_iter().map(policy_row).collect();
     print::table(&["PREFIX", "OWNER", "RULES"], rows, "no policies")
 }
@@ -236,7 +239,10 @@ async fn apply_to_cluster(
         true => "/v1/policies",
         false => "/v1/policies?consistency=linearizable",
     };
-    let current = answers::parse::<PolicyList>(&client.get(path).await?)?.to_unchecked_set();
+    // Unlike `parse`, this refuses the rules of a later release, which the change would drop unseen.
+    let current = PolicyList::deserialize(client.get(path).await?);
+    let unknown = |error| Failure::unavailable(format_args!("unexpected response: {error}"));
+    let current = current.map_err(unknown)?.to_unchecked_set();
     let changes = differences(&current, wanted);
     if dry_run {
         check_table_version(client, &current, wanted).await?;
@@ -262,14 +268,10 @@ async fn check_table_version(
     current: &PolicySet,
     wanted: &PolicySet,
 ) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Status {
-        table_version: Option<u32>,
-    }
     let Err(error) = single_changes(current, wanted) else {
         return Ok(());
     };
-    let status: Status = answers::parse(&client.get("/v1/cluster").await?)?;
+    let status: ClusterStatusBody = client.read("/v1/cluster").await?;
     match status.table_version >= Some(Feature::PolicySets.since()) {
         true => Ok(()),
         false => Err(Failure::usage(error)),

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::admin_client::Client;
+use crate::admin_client::{Client, parse};
 use crate::cli::print;
 use crate::config::identity;
 use crate::views::policies::{OrderRule, PolicyBody};
+use crate::views::sessions::{SessionBody, SessionList};
 
 /// Warns of the mistakes within each policy.
 pub(super) fn warn_of_mistakes(policies: &[PolicyBody]) {
@@ -114,10 +115,10 @@ pub(super) async fn warn_of_missing_namespaces(node: &Client, policies: &[Policy
 
 /// `None` unless the injector has made every sidecar. These are listed as `NAMESPACE/POD (IDENTITY)`.
 fn injected_name_prefixes(sessions: &Value) -> Option<BTreeSet<String>> {
-    let items = sessions["items"].as_array();
-    let items = items.filter(|_| sessions["truncated"] == false)?;
-    let name_prefix = |session: &Value| {
-        let (name, verified) = session["identity"].as_str()?.rsplit_once(" (")?;
+    let sessions: SessionList = parse(sessions).ok()?;
+    let items = (!sessions.truncated).then_some(sessions.items)?;
+    let name_prefix = |session: &SessionBody| {
+        let (name, verified) = session.identity.rsplit_once(" (")?;
         let prefix = format!("{}/", identity::namespace(verified.strip_suffix(')')?)?);
         name.starts_with(&prefix).then_some(prefix)
     };

@@ -4,15 +4,13 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::builder::BoolishValueParser;
-use serde::Serialize;
-use serde_json::Value;
+use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::history::record_line;
 use super::routing::coverage::note_other_backups;
 use super::why::print_explanation;
 use crate::admin_client::encode_path_segment;
-use crate::cli::answers;
 use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::page_args::PageArgs;
 use crate::cli::print;
@@ -107,14 +105,10 @@ fn print_events(
         });
         *shown = page.up_to;
         for view in page.records.iter().filter(is_requested) {
-            let event = to_json(&HistoryItemBody::from(view));
+            let event = HistoryItemBody::from(view);
             print::line(&match args.json {
-                true => event.to_string(),
-                false => format!(
-                    "{:>8}  {}",
-                    view.revision.0,
-                    record_line(&answers::parse(&event)?)
-                ),
+                true => json!(event).to_string(),
+                false => format!("{:>8}  {}", view.revision.0, record_line(&event)),
             })?;
         }
     }
@@ -174,23 +168,19 @@ async fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> Comma
     let (source, query) = (TableSource::Replay(table), ExplainLock::new(name).erase());
     let result = execute(source, &query, &Rights::default(), Consistency::Cached).await;
     let explanation = result.map_err(Failure::usage)?.0.take::<ExplainLock>();
-    let mut lock = to_json(&LockExplanationBody::new(table.freshness(), &explanation));
+    let mut lock = LockExplanationBody::new(table.freshness(), &explanation);
+    // Its events are printed already.
+    lock.history.clear();
+    if !args.json {
+        print::line("")?;
+        return print_explanation(&lock);
+    }
+    let mut lock = json!(lock);
     if let Some(members) = lock.as_object_mut() {
-        // Its events are printed already.
         members.remove("history");
         members.insert("revision".to_owned(), table.revision().0.into());
     }
-    match args.json {
-        true => print::line(&lock.to_string()),
-        false => {
-            print::line("")?;
-            print_explanation(&answers::parse(&lock)?)
-        }
-    }
-}
-
-fn to_json(body: &impl Serialize) -> Value {
-    serde_json::to_value(body).expect("text and numbers always become JSON")
+    print::line(&lock.to_string())
 }
 
 /// Serves until a signal stops it.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::answers;
+use crate::admin_client::parse;
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::print;
 use crate::config::byte_size::HumanBytes;
@@ -10,9 +10,10 @@ use crate::views::cluster::{ClusterStatusBody, TableUsageBody};
 
 /// `answer` is that of `GET /v1/cluster`.
 pub(super) fn print_usage(answer: &Value, as_json: bool) -> CommandResult {
-    let status: ClusterStatusBody = answers::parse(answer)?;
+    let status: ClusterStatusBody = parse(answer)?;
     let node = status.node;
     match status.table_usage {
+        // The original also has the fields of later releases.
         Some(_) if as_json => print::json(&answer["table_usage"]),
         Some(usage) => print_table(&usage),
         None if status.members.is_empty() => Err(Failure::unavailable(format!(

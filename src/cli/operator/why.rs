@@ -2,15 +2,18 @@
 
 use super::history::time_text;
 use super::lock_requests::GetLockArgs;
-use crate::admin_client::encode_path_segment;
 use crate::admin_client::staleness::Staleness;
-use crate::cli::answers::{
-    self, ExplainedHolder, ExplainedWaiter, Explanation, HistoryRecord, LockClaim,
-};
+use crate::admin_client::{encode_path_segment, parse};
 use crate::cli::exit::{CommandResult, OK};
 use crate::cli::layout::{self, Row};
 use crate::cli::print;
+use crate::views::app::AppBody;
 use crate::views::claim_name::named_owner;
+use crate::views::explanation::{
+    HolderExplanationBody, LockExplanationBody, WaiterExplanationBody,
+};
+use crate::views::history::HistoryItemBody;
+use crate::views::locks::HolderBody;
 
 pub async fn run(args: GetLockArgs) -> CommandResult {
     let client = args.request.client().await?;
@@ -19,26 +22,28 @@ pub async fn run(args: GetLockArgs) -> CommandResult {
     if args.request.prints_json() {
         return print::json(&lock);
     }
-    let lock: Explanation = answers::parse(&lock)?;
+    let lock: LockExplanationBody = parse(&lock)?;
     print_explanation(&lock)?;
-    match Staleness::unless_current(&lock.consistency, lock.age_ms) {
+    match Staleness::unless_current(lock.freshness.consistency, lock.freshness.age_ms) {
         Some(staleness) => print::line(&format!("\n{}", print::sanitize(&staleness.describe()))),
         None => Ok(OK),
     }
 }
 
 /// Prints the body of a response: why the lock is in its state, its holders and waiters, and its last events.
-pub(super) fn print_explanation(lock: &Explanation) -> CommandResult {
+pub(super) fn print_explanation(lock: &LockExplanationBody) -> CommandResult {
     let why = format!("{}: {}", lock.name, lock.why);
     layout::print_wrapped("", &why)?;
     print_section(&lock.holders, holder_row)?;
-    print_published(lock.holders.iter().map(|it| &it.claim))?;
+    print_published(lock.holders.iter().map(|it| &it.holder))?;
     print_section(&lock.queue, waiter_row)?;
     print_section(&lock.history, history_row)
 }
 
 /// Prints the value and the metadata of each holder that has any.
-pub(super) fn print_published<'a>(holders: impl Iterator<Item = &'a LockClaim>) -> CommandResult {
+pub(super) fn print_published<'a>(
+    holders: impl Iterator<Item = &'a HolderBody<'a>>,
+) -> CommandResult {
     for holder in holders.filter(|it| it.value.is_some() || !it.metadata.is_empty()) {
         print::line("")?;
         print::line(&format!("{} publishes", holder.claim_id))?;
@@ -60,41 +65,47 @@ fn print_section<T>(items: &[T], row: fn(&T) -> Row) -> CommandResult {
 }
 
 /// Who is behind a claim. `role` is the heading of the claim id.
-fn claim_cells(claim: &LockClaim, role: &'static str) -> Row {
+fn claim_cells(
+    role: &'static str,
+    [claim_id, owner, identity, mode]: [&str; 4],
+    app: Option<AppBody>,
+) -> Row {
+    let app = app.unwrap_or_default();
     vec![
-        (
-            "OWNER",
-            named_owner(&claim.owner, &claim.claim_id).to_owned(),
-        ),
-        ("SERVICE", claim.app.service.clone()),
-        (role, claim.claim_id.clone()),
-        ("SIDECAR", claim.identity.clone()),
-        ("PROCESS", claim.app.process()),
-        ("THREAD", claim.app.thread.clone()),
-        ("CALL SITE", claim.app.call_site.clone()),
-        ("MODE", claim.mode.clone()),
+        ("OWNER", named_owner(owner, claim_id).to_owned()),
+        ("SERVICE", app.service.to_owned()),
+        (role, claim_id.to_owned()),
+        ("SIDECAR", identity.to_owned()),
+        ("PROCESS", app.process()),
+        ("THREAD", app.thread.to_owned()),
+        ("CALL SITE", app.call_site.to_owned()),
+        ("MODE", mode.to_owned()),
     ]
 }
 
-fn holder_row(holder: &ExplainedHolder) -> Row {
-    let user = holder.user.as_ref().map(|user| &user.claim_id);
+fn holder_row(holder: &HolderExplanationBody) -> Row {
+    let user = holder.user.as_ref().map(|user| user.claim_id);
     let note = match (holder.delegated, user) {
         (true, Some(user)) => format!("delegated, used by {user}"),
         (true, None) => "delegated, unused".to_owned(),
-        _ if holder.breaking => "asked to release it".to_owned(),
+        _ if holder.holder.breaking => "asked to release it".to_owned(),
         _ => String::new(),
     };
-    let mut row = claim_cells(&holder.claim, "HOLDER");
+    let claim = &holder.holder;
+    let names = [claim.claim_id, claim.owner, claim.identity, claim.mode];
+    let mut row = claim_cells("HOLDER", names, claim.app);
     row.extend([
-        ("TOKEN", print::optional(holder.claim.token)),
+        ("TOKEN", claim.token.to_string()),
         ("HELD", print::format_millis(Some(holder.held_ms))),
         ("NOTE", note),
     ]);
     row
 }
 
-fn waiter_row(waiter: &ExplainedWaiter) -> Row {
-    let mut row = claim_cells(&waiter.claim, "WAITER");
+fn waiter_row(waiter: &WaiterExplanationBody) -> Row {
+    let claim = &waiter.waiter;
+    let names = [claim.claim_id, claim.owner, claim.identity, claim.mode];
+    let mut row = claim_cells("WAITER", names, claim.app);
     row.extend([
         ("POSITION", waiter.position.to_string()),
         ("WHY", waiter.why.clone()),
@@ -102,21 +113,21 @@ fn waiter_row(waiter: &ExplainedWaiter) -> Row {
     row
 }
 
-fn history_row(record: &HistoryRecord) -> Row {
+fn history_row(record: &HistoryItemBody) -> Row {
     vec![
         ("TIME", time_text(record)),
         ("REVISION", record.revision.to_string()),
-        ("EVENT", record.event.clone()),
-        ("CAUSE", record.cause.clone()),
+        ("EVENT", record.event.to_owned()),
+        ("CAUSE", print::optional(record.cause)),
         (
             "OWNER",
-            named_owner(&record.owner, &record.claim_id).to_owned(),
+            named_owner(record.owner, record.claim_id).to_owned(),
         ),
-        ("SERVICE", record.app.service.clone()),
-        ("CLAIM", record.claim_id.clone()),
-        ("SIDECAR", record.identity.clone()),
+        ("SERVICE", print::optional(record.app.map(|it| it.service))),
+        ("CLAIM", record.claim_id.to_owned()),
+        ("SIDECAR", record.identity.to_owned()),
         ("WAITED", print::format_millis(record.waited_ms)),
         ("HELD", print::format_millis(record.held_ms)),
-        ("NOTE", record.note.clone()),
+        ("NOTE", record.note.to_owned()),
     ]
 }

@@ -9,15 +9,15 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustix::process::{Pid, Signal, getpid, kill_process};
-use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::shutdown::{SIGINT_EXIT_CODE, ShutdownSignals};
 use super::{dev_process, listeners};
-use crate::admin_client::{Client, ServerKind};
-use crate::cli::answers::{self, ModeReport};
+use crate::admin_client::{Client, ServerKind, parse};
+use crate::api::ModeBody;
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::print;
 use crate::config::address::ListenAddress;
@@ -341,8 +341,7 @@ impl Member {
     }
 
     /// Returns when the JSON at this path fits.
-    async fn wait_for<T: DeserializeOwned>(&self, path: &str, fits: impl Fn(T) -> bool) {
-        let fits = |body| answers::parse(&body).is_ok_and(&fits);
+    async fn wait_for(&self, path: &str, fits: fn(Value) -> bool) {
         while !self.client.get(path).await.is_ok_and(fits) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -374,8 +373,8 @@ async fn next_leader(
     });
     let mut elections: FuturesUnordered<_> = others
         .map(|(index, node)| async move {
-            node.wait_for("/v1/cluster", |it: ClusterStatusBody| {
-                it.leader == Some(it.node)
+            node.wait_for("/v1/cluster", |body| {
+                parse(&body).is_ok_and(|it: ClusterStatusBody| it.leader == Some(it.node))
             })
             .await;
             index
@@ -384,10 +383,8 @@ async fn next_leader(
     let leader = elections.next().await?;
     if with_sessions {
         let sidecars = members.iter().filter(|member| member.role == Role::Sidecar);
-        join_all(
-            sidecars.map(|it| it.wait_for("/v1/mode", |body: ModeReport| body.mode == "normal")),
-        )
-        .await;
+        let is_normal = |body| parse(&body).is_ok_and(|it: ModeBody| it.mode == "normal");
+        join_all(sidecars.map(|it| it.wait_for("/v1/mode", is_normal))).await;
     }
     Some(leader)
 }

@@ -96,15 +96,24 @@ fn json_line(name: &str, line: &str) -> String {
 /// Like a log line on a terminal: the level, the message and the other fields.
 fn readable_line(name: &str, line: &str) -> String {
     let mut fields = parse_line(line);
-    let mut take = |key| print::field_text(&fields.remove(key).unwrap_or_default());
+    let mut take = |key| field_text(&fields.remove(key).unwrap_or_default());
     let (level, message) = (take("level"), take("message"));
     take("timestamp");
     take("target");
     let mut text = format!("{name:<10} {level:>5} {message}");
     for (key, value) in &fields {
-        text += &format!(" {key}={}", print::field_text(value));
+        text += &format!(" {key}={}", field_text(value));
     }
     print::sanitize(&text)
+}
+
+/// Strings without quotes, and nothing for null.
+fn field_text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::json_object;
@@ -17,10 +17,10 @@ use sidelock_views::problem::Problem;
 /// Checks whether a fencing token is still valid.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = VerifyRequest, example = json!({"token": 42}))]
-pub(crate) struct VerifyRequestBody {
+pub struct VerifyRequestBody {
     /// The fencing token.
     #[schema(value_type = u64, minimum = 1, maximum = 9007199254740991_i64)]
-    token: Option<WholeNumber>,
+    pub token: Option<WholeNumber>,
 }
 
 json_object!(VerifyRequestBody { token });
@@ -38,13 +38,13 @@ pub(crate) fn parse_verify(bytes: &[u8]) -> Result<Token, Problem> {
 /// Takes a lock away from its holders.
 #[derive(Debug, Default, ToSchema)]
 #[schema(as = BreakRequest, example = json!({"reason": "host is gone", "force": false}))]
-pub(crate) struct BreakRequestBody {
+pub struct BreakRequestBody {
     /// The reason. The lock's history records it.
     #[schema(value_type = String, min_length = 1, max_length = 512)]
-    reason: Option<String>,
+    pub reason: Option<String>,
     /// Free the lock at once, although the old holder may still be working.
     #[schema(nullable = false)]
-    force: Option<bool>,
+    pub force: Option<bool>,
 }
 
 json_object!(BreakRequestBody { reason, force });
@@ -65,23 +65,23 @@ pub(crate) fn parse_break(bytes: &[u8]) -> Result<(Arc<str>, bool), Problem> {
 }
 
 /// Whether a fencing token is still valid.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TokenStatus)]
-pub(crate) struct VerifyResultBody {
+pub struct VerifyResultBody<'a> {
     /// Whether the lock has had no incompatible grant since this token.
-    current: bool,
+    pub current: bool,
     /// Whether the claim with this token holds the lock now.
-    held: bool,
+    pub held: bool,
     /// The latest fencing token of this lock; absent if the cluster remembers none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 42)]
-    newest: Option<u64>,
+    pub newest: Option<u64>,
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
-    sidelock_mode: &'static str,
+    pub sidelock_mode: &'a str,
 }
 
-impl VerifyResultBody {
+impl VerifyResultBody<'_> {
     pub(crate) fn new(view: TokenStatus, mode: &'static str) -> Self {
         Self {
             current: view.is_current,
@@ -93,21 +93,21 @@ impl VerifyResultBody {
 }
 
 /// The result of a break.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = BreakResult)]
-pub(crate) struct BreakResultBody<'a> {
+pub struct BreakResultBody<'a> {
     /// The name of the lock.
-    name: &'a str,
+    pub name: &'a str,
     /// Open enum: not-held, freed, asked.
     #[schema(example = "freed")]
-    outcome: &'static str,
+    pub outcome: &'a str,
     /// Whether the old holder may still be working, because it does not know yet that it has lost the lock.
-    old_holder_may_still_act: bool,
+    pub old_holder_may_still_act: bool,
     /// The result, as a sentence.
-    detail: Cow<'static, str>,
+    pub detail: Cow<'static, str>,
     /// Open enum: normal, jeopardy, read-only.
     #[schema(example = "normal")]
-    sidelock_mode: &'static str,
+    pub sidelock_mode: &'a str,
 }
 
 impl<'a> BreakResultBody<'a> {

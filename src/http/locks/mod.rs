@@ -2,7 +2,7 @@
 //!
 //! Each file of handlers lists its routes and its OpenAPI operations. A server implements [`LockBackend`].
 
-mod action_bodies;
+pub mod action_bodies;
 mod actions;
 mod backend;
 mod diagnostics;

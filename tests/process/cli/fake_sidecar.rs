@@ -212,6 +212,7 @@ fn serve(stream: TcpStream, behavior: Behavior, lease_ms: u64, received: &Reques
 fn answer(behavior: Behavior, lease_ms: u64, method: &str, path: &str) -> (u16, Value) {
     let claim = |state: &str| {
         json!({"claim_id": "c", "state": state, "token": TOKEN, "locks": [], "revision": 1,
+               "local": false, "replayed": false, "sidelock_mode": "normal",
                "waited_ms": 0, "expires_in_ms": lease_ms, "safe_for_ms": lease_ms})
     };
     let problem = |status: u16, code: &str| {

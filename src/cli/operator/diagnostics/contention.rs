@@ -1,12 +1,14 @@
 //! `sidelock contention`.
 
-use super::report::Report;
+use super::report::{Report, fetch};
 use crate::admin_client::lock_client::LockClient;
+use crate::admin_client::parse;
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::layout::Row;
 use crate::cli::operator::lock_requests::RequestArgs;
 use crate::cli::print;
 use crate::config::limits::{CONTENDED_DEFAULT, CONTENDED_MAX};
+use crate::views::contention::ContendedLockBody;
 
 /// List the locks for which claims waited longest
 #[derive(Debug, clap::Args)]
@@ -25,18 +27,6 @@ pub struct Args {
     limit: u32,
 }
 
-#[derive(serde::Deserialize)]
-struct ContentionItem {
-    lock: String,
-    wait_ms: u64,
-    waits: u64,
-    wait_max_ms: u64,
-    waiters: u64,
-    holds: u64,
-    hold_ms: u64,
-    refused_tries: Option<u64>,
-}
-
 pub async fn run(args: Args) -> CommandResult {
     let Args {
         request,
@@ -49,24 +39,25 @@ pub async fn run(args: Args) -> CommandResult {
         return Err(Failure::usage("--scope pod needs a sidecar: pass --url"));
     }
     let path = format!("/v1/contention?window={window}&scope={scope}&limit={limit}");
-    let mut report = Report::fetch(&client, &path).await?;
+    let mut report: Report = parse(&fetch(&client, &path).await?)?;
     report.keep_top(limit, |it| {
-        (it["wait_ms"].as_u64(), it["refused_tries"].as_u64())
+        let lock: ContendedLockBody = parse(it).ok()?;
+        Some((lock.wait_ms, lock.refused_tries))
     });
     match request.prints_json() {
-        true => print::json(&report.0),
+        true => print::json(&report),
         false => report.print_table(lock_row, &format!("no contention in the last {window}")),
     }
 }
 
-fn lock_row(item: ContentionItem) -> Row {
+fn lock_row(item: ContendedLockBody) -> Row {
     vec![
-        ("LOCK", item.lock),
+        ("LOCK", item.lock.to_owned()),
         ("WAITED", print::format_millis(Some(item.wait_ms))),
         ("WAITS", item.waits.to_string()),
         ("LONGEST", print::format_millis(Some(item.wait_max_ms))),
         ("WAITING NOW", item.waiters.to_string()),
-        ("REFUSED", print::optional(item.refused_tries)),
+        ("REFUSED", item.refused_tries.to_string()),
         ("HOLDS", item.holds.to_string()),
         ("HELD", print::format_millis(Some(item.hold_ms))),
     ]

@@ -1,15 +1,14 @@
 //! `sidelock deadlocks`.
 
-use serde::Deserialize;
-
-use super::report::Report;
-use crate::cli::answers::{self, App};
+use super::report::{Report, fetch};
+use crate::admin_client::parse;
 use crate::cli::exit::{self, CommandResult};
 use crate::cli::layout::print_wrapped;
 use crate::cli::operator::lock_requests::RequestArgs;
 use crate::cli::print;
 use crate::config::limits::{DEADLOCKS_DEFAULT, DEADLOCKS_MAX};
 use crate::views::claim_name::claim_name;
+use crate::views::waits::{ClaimSummaryBody, DeadlockBody};
 
 /// List recent deadlocks, grouped by cycle
 ///
@@ -25,44 +24,15 @@ pub struct Args {
     limit: u32,
 }
 
-#[derive(Deserialize)]
-struct Cycle {
-    revision: u64,
-    time: Option<String>,
-    count: Option<u64>,
-    cluster: Option<String>,
-    victim: String,
-    edges: Vec<CycleEdge>,
-    #[serde(default)]
-    truncated: bool,
-}
-
-#[derive(Deserialize)]
-struct CycleEdge {
-    lock: String,
-    waiter: CycleClaim,
-    blocker: CycleClaim,
-    held: bool,
-}
-
-#[derive(Deserialize)]
-struct CycleClaim {
-    claim_id: String,
-    owner: String,
-    identity: String,
-    #[serde(default)]
-    app: App,
-}
-
 pub async fn run(args: Args) -> CommandResult {
     let client = args.request.client().await?;
     let path = format!("/v1/deadlocks?limit={}&group=cycle", args.limit);
-    let mut report = Report::fetch(&client, &path).await?;
-    report.keep_top(args.limit, |it| print::field_text(&it["time"]));
+    let mut report: Report = parse(&fetch(&client, &path).await?)?;
+    report.keep_top(args.limit, |it| parse::<DeadlockBody>(it).ok()?.time);
     if args.request.prints_json() {
-        return print::json(&report.0);
+        return print::json(&report);
     }
-    let cycles: Vec<Cycle> = answers::parse(&report.0["items"])?;
+    let cycles = report.items()?;
     if cycles.is_empty() {
         return print::line("no deadlocks");
     }
@@ -70,27 +40,27 @@ pub async fn run(args: Args) -> CommandResult {
         if index > 0 {
             print::line("")?;
         }
-        print_cycle(cycle)?;
+        print_cycle(&cycle.item, cycle.cluster)?;
     }
     Ok(exit::OK)
 }
 
-fn print_cycle(cycle: &Cycle) -> CommandResult {
+fn print_cycle(cycle: &DeadlockBody, cluster: Option<&str>) -> CommandResult {
     let count = match cycle.count {
-        None | Some(1) => "1 deadlock".to_owned(),
-        Some(count) => format!("{count} deadlocks, the last"),
+        1 => "1 deadlock".to_owned(),
+        count => format!("{count} deadlocks, the last"),
     };
     let time = match &cycle.time {
         Some(time) => time.replacen('T', " ", 1),
         None => format!("revision {}", cycle.revision),
     };
-    let place = print::optional(cycle.cluster.as_ref().map(|it| format!(" in cluster {it}")));
+    let place = print::optional(cluster.map(|it| format!(" in cluster {it}")));
     print_wrapped(
         "",
         &format!("{count} at {time}{place}; victim {}", cycle.victim),
     )?;
     for edge in &cycle.edges {
-        print_wrapped("  ", &edge.lock)?;
+        print_wrapped("  ", edge.lock)?;
         print_claim(
             if edge.held { "held by  " } else { "next for " },
             &edge.blocker,
@@ -103,10 +73,10 @@ fn print_cycle(cycle: &Cycle) -> CommandResult {
     }
 }
 
-fn print_claim(role: &str, claim: &CycleClaim) -> CommandResult {
-    let app = &claim.app;
-    let name = claim_name(&claim.owner, &app.service, &app.program, &claim.claim_id);
-    let call_site = match app.call_site.as_str() {
+fn print_claim(role: &str, claim: &ClaimSummaryBody) -> CommandResult {
+    let app = claim.app.unwrap_or_default();
+    let name = claim_name(claim.owner, app.service, app.program, claim.claim_id);
+    let call_site = match app.call_site {
         "" => String::new(),
         call_site => format!(" at {call_site}"),
     };

@@ -1,12 +1,12 @@
 //! `sidelock lock-order`.
 
-use serde::Deserialize;
-
-use super::report::Report;
+use super::report::{Report, fetch};
+use crate::admin_client::parse;
 use crate::cli::exit::CommandResult;
 use crate::cli::layout::Row;
 use crate::cli::operator::lock_requests::RequestArgs;
 use crate::cli::print;
+use crate::views::lock_order::{LockOrderBody, OrderEdgeBody, OrderSampleBody};
 
 /// Show in which order locks are taken, and which orders conflict
 #[derive(Debug, clap::Args)]
@@ -15,47 +15,31 @@ pub struct Args {
     request: RequestArgs,
 }
 
-#[derive(Deserialize)]
-struct OrderItem {
-    before: String,
-    after: String,
-    count: u64,
-    inverted: bool,
-    violated_policy: Option<String>,
-    sample: OrderSample,
-}
-
-#[derive(Deserialize)]
-struct OrderSample {
-    held: String,
-    taken: String,
-    owner: String,
-    identity: String,
-}
-
 pub async fn run(args: Args) -> CommandResult {
-    let report = Report::fetch(&args.request.client().await?, "/v1/lock-order").await?;
-    if let Some(missed) = report.0["missed"].as_u64() {
+    let body = fetch(&args.request.client().await?, "/v1/lock-order").await?;
+    let report: Report = parse(&body)?;
+    if let Some(missed) = parse::<LockOrderBody>(&body)?.missed {
         print::note(&format!(
             "the list is incomplete: the cluster had no room for {missed} observed orders"
         ));
     }
     match args.request.prints_json() {
-        true => print::json(&report.0),
+        true => print::json(&report),
         false => report.print_table(order_row, "no owner has held locks of two classes"),
     }
 }
 
-fn order_row(item: OrderItem) -> Row {
-    let OrderSample {
+fn order_row(item: OrderEdgeBody) -> Row {
+    let OrderSampleBody {
         held,
         taken,
         owner,
         identity,
+        ..
     } = item.sample;
     vec![
-        ("BEFORE", item.before),
-        ("AFTER", item.after),
+        ("BEFORE", item.before.to_owned()),
+        ("AFTER", item.after.to_owned()),
         ("COUNT", item.count.to_string()),
         (
             "INVERTED",

@@ -1,63 +1,73 @@
 //! Reads a diagnostic view of the whole fleet. A sidecar merges the clusters by itself; with a node, this module does.
 
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use std::cmp::Reverse;
 
-use crate::admin_client::Client;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
 use crate::admin_client::lock_client::LockClient;
 use crate::admin_client::staleness::Staleness;
-use crate::cli::answers;
+use crate::admin_client::{Client, parse, parse_all};
 use crate::cli::exit::{CommandResult, Failure};
 use crate::cli::layout::{self, Row};
-use crate::cli::operator::routing::coverage::{SILENT_AT_SIDECAR, missing_clusters, note_missing};
+use crate::cli::operator::routing::coverage::note_silent;
 use crate::cli::operator::routing::targets::Targets;
 use crate::cli::print;
 use crate::views::fleet::directory::MISSING_FIELD;
+use crate::views::freshness::FreshnessBody;
 
-/// The body of a response. If it comes from the nodes of a fleet, each item also has its `cluster`.
-pub struct Report(pub Value);
+/// The body of a response as it came, so that `--json` also prints the fields of later releases.
+#[derive(Serialize, Deserialize)]
+pub struct Report {
+    items: Vec<Value>,
+    #[serde(flatten)]
+    other_fields: Value,
+}
+
+/// An item of a report. It names its cluster if the report comes from the nodes of a fleet.
+#[derive(Serialize, Deserialize)]
+pub struct InCluster<'a, T> {
+    pub cluster: Option<&'a str>,
+    #[serde(flatten)]
+    pub item: T,
+}
+
+/// Notes on stderr what is missing or out of date. Fails only if no cluster answers.
+pub async fn fetch(client: &LockClient, path: &str) -> Result<Value, Failure> {
+    let body = match client {
+        LockClient::Node(node) => fetch_from_clusters(node, path).await?,
+        LockClient::Sidecar(sidecar) => sidecar.get(path).await?,
+    };
+    let freshness: FreshnessBody = parse(&body)?;
+    if matches!(client, LockClient::Sidecar(_)) {
+        note_silent(&freshness.missing_clusters);
+    }
+    if let Some(staleness) = Staleness::unless_current(freshness.consistency, freshness.age_ms) {
+        print::note(&staleness.describe());
+    }
+    Ok(body)
+}
 
 impl Report {
-    /// Notes on stderr what is missing or out of date. Fails only if no cluster answers.
-    pub async fn fetch(client: &LockClient, path: &str) -> Result<Self, Failure> {
-        let body = match client {
-            LockClient::Node(node) => fetch_from_clusters(node, path).await?,
-            LockClient::Sidecar(sidecar) => {
-                let body = sidecar.get(path).await?;
-                for cluster in missing_clusters(&body) {
-                    note_missing(&cluster, SILENT_AT_SIDECAR);
-                }
-                body
-            }
-        };
-        let consistency: String = answers::parse(&body["consistency"])?;
-        let age_ms = answers::parse(&body["age_ms"])?;
-        if let Some(staleness) = Staleness::unless_current(&consistency, age_ms) {
-            print::note(&staleness.describe());
-        }
-        if body["truncated"] == true {
-            print::note("the list is incomplete: there is more than one response can hold");
-        }
-        Ok(Self(body))
-    }
-
     /// Keeps the items with the greatest keys, in this order.
     pub fn keep_top<K: Ord>(&mut self, limit: u32, key: impl Fn(&Value) -> K) {
-        if let Some(items) = self.0["items"].as_array_mut() {
-            items.sort_by_cached_key(|item| std::cmp::Reverse(key(item)));
-            items.truncate(limit as usize);
-        }
+        self.items.sort_by_cached_key(|item| Reverse(key(item)));
+        self.items.truncate(limit as usize);
     }
 
-    pub fn print_table<T: DeserializeOwned>(
-        &self,
+    pub fn items<'a, T: Deserialize<'a>>(&'a self) -> Result<Vec<InCluster<'a, T>>, Failure> {
+        Ok(parse_all(&self.items)?)
+    }
+
+    pub fn print_table<'a, T: Deserialize<'a>>(
+        &'a self,
         row: fn(T) -> Row,
         empty: &str,
     ) -> CommandResult {
         let mut rows = Vec::new();
-        for item in answers::parse::<Vec<Value>>(&self.0["items"])? {
-            let mut row = row(answers::parse(&item)?);
-            row.push(("CLUSTER", print::field_text(&item["cluster"])));
+        for InCluster { cluster, item } in self.items()? {
+            let mut row = row(item);
+            row.push(("CLUSTER", print::optional(cluster)));
             rows.push(row);
         }
         match rows.is_empty() {
@@ -74,51 +84,46 @@ async fn fetch_from_clusters(node: &Client, path: &str) -> Result<Value, Failure
     if !targets.is_fleet() {
         return Ok(parts.remove(0).1);
     }
-    let mut all = json!({});
+    let mut freshness: FreshnessBody = parse(&parts[0].1)?;
+    freshness.missing_clusters = missing;
+    let mut all = Value::Null;
     for (cluster, body) in &parts {
         merge(&mut all, body, cluster);
+        // The result is as old as its oldest part.
+        let part: FreshnessBody = parse(body)?;
+        freshness.age_ms = freshness.age_ms.max(part.age_ms);
+        if part.consistency != "linearizable" {
+            freshness.consistency = part.consistency;
+        }
     }
-    if !missing.is_empty() {
-        all[MISSING_FIELD] = missing.into();
-    }
-    Ok(all)
+    let mut fields: Map<String, Value> = parse(&all)?;
+    fields.remove(MISSING_FIELD);
+    fields.append(&mut parse(&json!(freshness))?);
+    Ok(fields.into())
 }
 
-/// Joins lists and adds up counts. The result is as old as its oldest part.
-fn merge(all: &mut Value, body: &Value, cluster: &str) {
-    for (field, value) in body.as_object().into_iter().flatten() {
-        let known = &all[field];
-        all[field] = match (field.as_str(), value) {
-            (MISSING_FIELD, _) => continue,
-            ("age_ms", _) => known.as_u64().max(value.as_u64()).into(),
-            ("consistency", _) if value != "linearizable" => value.clone(),
-            (_, Value::Bool(true)) => value.clone(),
-            (_, Value::Number(_)) => [known, value]
-                .into_iter()
-                .filter_map(Value::as_u64)
-                .fold(0, u64::saturating_add)
-                .into(),
-            (_, Value::Array(items)) => {
-                let known = known.as_array().into_iter().flatten().cloned();
-                known
-                    .chain(items.iter().map(|it| with_cluster(it, cluster)))
-                    .collect()
+/// Joins lists and adds up counts. It goes by the shape of the JSON, because the types would drop the fields of later releases.
+fn merge(all: &mut Value, part: &Value, cluster: &str) {
+    match part {
+        Value::Object(fields) if all.is_null() || all.is_object() => {
+            for (name, value) in fields {
+                merge(&mut all[name], value, cluster);
             }
-            (_, Value::Object(_)) => {
-                let mut inner = known.as_object().cloned().unwrap_or_default().into();
-                merge(&mut inner, value, cluster);
-                inner
-            }
-            _ if known.is_null() => value.clone(),
-            _ => continue,
-        };
+        }
+        Value::Array(items) => {
+            let cluster = Some(cluster);
+            let items = items.iter().map(|item| match item.is_object() {
+                true => json!(InCluster { cluster, item }),
+                false => item.clone(),
+            });
+            let known = all.as_array().into_iter().flatten().cloned();
+            *all = known.chain(items).collect();
+        }
+        Value::Number(count) => {
+            let known = all.as_u64().unwrap_or(0);
+            *all = known.saturating_add(count.as_u64().unwrap_or(0)).into();
+        }
+        _ if all.is_null() || part.as_bool() == Some(true) => *all = part.clone(),
+        _ => {}
     }
-}
-
-fn with_cluster(item: &Value, cluster: &str) -> Value {
-    let mut item = item.clone();
-    if item.is_object() {
-        item["cluster"] = cluster.into();
-    }
-    item
 }

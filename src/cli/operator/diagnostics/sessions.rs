@@ -1,10 +1,12 @@
 //! `sidelock sessions`.
 
-use super::report::Report;
+use super::report::{Report, fetch};
+use crate::admin_client::parse;
 use crate::cli::exit::CommandResult;
 use crate::cli::layout::Row;
 use crate::cli::operator::lock_requests::RequestArgs;
 use crate::cli::print;
+use crate::views::sessions::{SessionBody, SessionList};
 
 /// List the sidecars, and how many claims each has
 #[derive(Debug, clap::Args)]
@@ -13,33 +15,26 @@ pub struct Args {
     request: RequestArgs,
 }
 
-#[derive(serde::Deserialize)]
-struct SessionItem {
-    session: u64,
-    identity: String,
-    ttl_ms: u64,
-    claims: u64,
-    waiting: u64,
-    delegations: u64,
-    sidecar_version: Option<String>,
-}
-
 pub async fn run(args: Args) -> CommandResult {
-    let report = Report::fetch(&args.request.client().await?, "/v1/sessions").await?;
+    let body = fetch(&args.request.client().await?, "/v1/sessions").await?;
+    let report: Report = parse(&body)?;
+    if parse::<SessionList>(&body)?.truncated {
+        print::note("the list is incomplete: there is more than one response can hold");
+    }
     match args.request.prints_json() {
-        true => print::json(&report.0),
+        true => print::json(&report),
         false => report.print_table(session_row, "no sessions"),
     }
 }
 
-fn session_row(item: SessionItem) -> Row {
+fn session_row(item: SessionBody) -> Row {
     vec![
-        ("SIDECAR", item.identity),
+        ("SIDECAR", item.identity.to_owned()),
         ("SESSION", item.session.to_string()),
-        ("TTL", print::format_millis(Some(item.ttl_ms))),
+        ("TTL", print::format_millis(Some(item.ttl_ms.into()))),
         ("CLAIMS", item.claims.to_string()),
         ("WAITING", item.waiting.to_string()),
         ("DELEGATIONS", item.delegations.to_string()),
-        ("VERSION", item.sidecar_version.unwrap_or("-".into())),
+        ("VERSION", item.sidecar_version.unwrap_or("-").to_owned()),
     ]
 }

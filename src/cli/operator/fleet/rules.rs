@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 
 use super::clusters::Clusters;
 use crate::admin_client::cluster::ClusterClient;
-use crate::admin_client::{REQUEST_TIMEOUT, encode_path_segment};
-use crate::cli::answers::{self, Page, PrefixRule};
+use crate::admin_client::{Page, REQUEST_TIMEOUT, encode_path_segment, parse};
 use crate::cli::exit::{self, Failure};
 use crate::cli::print;
 use crate::fleet::slot_move::Move;
+use crate::http::closure_bodies::ClosureList;
+use crate::views::policies::PolicyBody;
 
 pub const ADVICE: &str = "repeat `sidelock policies apply`, `locks close` or `locks open`";
 
@@ -41,23 +42,18 @@ pub struct RuleDifference {
 impl Rules {
     pub async fn load(cluster: &ClusterClient) -> Result<Self, Failure> {
         let mut rules = BTreeMap::new();
-        let policies: Page<Value> = cluster.get("/v1/policies?consistency=linearizable").await?;
+        let policies: Page = cluster.get("/v1/policies?consistency=linearizable").await?;
+        // A listed policy is its own request, so it keeps the rules of later releases.
         for policy in policies.items {
-            let PrefixRule { prefix } = answers::parse(&policy)?;
+            let prefix = parse::<PolicyBody>(&policy)?.prefix.unwrap_or_default();
             rules.insert((RuleKind::Policy, prefix), policy);
         }
-        let closures: Page<Value> = cluster.get("/v1/closures?consistency=linearizable").await?;
-        for closure in closures.items {
-            let PrefixRule { prefix } = answers::parse(&closure)?;
-            let body = json!({
-                "prefix": prefix,
-                "reason": closure["reason"],
-                "grace_ms": closure["grace_ms"],
-                "revoke": closure["revoke"],
-            });
+        let closures: Value = cluster.get("/v1/closures?consistency=linearizable").await?;
+        for closure in parse::<ClosureList>(&closures)?.items {
             // The empty prefix is the quarantine after a restore, which concerns only that cluster.
-            if !prefix.is_empty() {
-                rules.insert((RuleKind::Closure, prefix), body);
+            if !closure.prefix.is_empty() {
+                let key = (RuleKind::Closure, closure.prefix.to_owned());
+                rules.insert(key, json!(closure.to_request()));
             }
         }
         Ok(Self(rules))

@@ -1,6 +1,8 @@
 //! The options of commands that can ask either a sidecar or a node.
 
 use crate::admin_client::lock_client::LockClient;
+use crate::admin_client::parse;
+use crate::api::StatusBody;
 use crate::cli::exit::Failure;
 use crate::cli::operator::core_endpoint::{CORE_URL_DEFAULT, CoreEndpoint};
 use crate::cli::print;
@@ -63,7 +65,8 @@ impl LockEndpoint {
         let mut asked = "the sidecar".to_owned();
         if self.options.core_url.is_some() {
             let status = sidecar.client()?.get("/v1/status").await;
-            match status.unwrap_or_default()["name_prefix"].as_str() {
+            let status = status.unwrap_or_default();
+            match parse(&status).ok().map(|it: StatusBody| it.name_prefix) {
                 Some("") => return Ok(true),
                 Some(prefix) => asked = format!("the sidecar for {prefix:?}"),
                 None => {}

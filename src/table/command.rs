@@ -597,7 +597,7 @@ pub struct ConsentVote {
 }
 
 /// Locks under a name prefix are closed for maintenance: nobody is granted one, and their holders are asked to leave.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Closure {
     /// For people who are refused.
     pub reason: Arc<str>,

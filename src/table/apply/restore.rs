@@ -95,11 +95,9 @@ impl Table {
                     .into(),
             operator: "sidelock core --restore".into(),
             grace_ms: quarantine_ms,
-            revokes: false,
-            forces: false,
             reopens: true,
             since,
-            is_revoking: false,
+            ..Closure::default()
         });
     }
 

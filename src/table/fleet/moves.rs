@@ -397,11 +397,9 @@ impl Table {
             reason: format!("the lock moves to cluster {to}").into(),
             operator: "sidelock fleet".into(),
             grace_ms: max_closed_ms,
-            revokes: false,
-            forces: false,
             reopens: true,
             since,
-            is_revoking: false,
+            ..Closure::default()
         })
     }
 

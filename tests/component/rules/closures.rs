@@ -4,7 +4,6 @@ use sidelock_table::claim::EndCause;
 use sidelock_table::command::*;
 use sidelock_table::durable::view::{DurableStage, DurableView};
 use sidelock_table::effect::Effect;
-use sidelock_table::id::*;
 use sidelock_table::reply::*;
 
 use super::durable_claims::{ID, found, request};
@@ -12,14 +11,11 @@ use super::test_table::*;
 
 fn closure(revokes: bool) -> Closure {
     Closure {
-        reopens: false,
         reason: "index rebuild".into(),
         operator: "ann".into(),
         grace_ms: 2_000,
         revokes,
-        forces: false,
-        since: Revision(0),
-        is_revoking: false,
+        ..Closure::default()
     }
 }
 

@@ -416,12 +416,7 @@ fn closed_locks_do_not_move() {
     let closure = Closure {
         reason: "maintenance".into(),
         operator: "ops".into(),
-        grace_ms: 0,
-        revokes: false,
-        forces: false,
-        reopens: false,
-        since: Revision(0),
-        is_revoking: false,
+        ..Closure::default()
     };
     one.apply(set(Some(closure.clone())));
     let closed = Err(FleetError::LocksClosed("other/".into()));

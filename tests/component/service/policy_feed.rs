@@ -11,7 +11,6 @@ use sidelock::sidecar::cluster_client::codec::decode;
 use sidelock::sidecar::cluster_client::policy_copy::PolicyCopy;
 use sidelock::table::Table;
 use sidelock::table::command::{Closure, Command, Policy, PolicySet};
-use sidelock::table::id::Revision;
 use sidelock::table::version::NEWEST;
 use sidelock::table::views::name_filter::NameFilter;
 use sidelock::wire::convert::policy::PolicyChangeParts;
@@ -61,13 +60,7 @@ impl Leader {
     fn set_closed(&mut self, prefix: &str, is_closed: bool) {
         let closure = is_closed.then(|| Closure {
             reason: "test".into(),
-            operator: "".into(),
-            grace_ms: 0,
-            revokes: false,
-            forces: false,
-            reopens: false,
-            since: Revision(0),
-            is_revoking: false,
+            ..Closure::default()
         });
         let prefix = prefix.into();
         self.apply(Command::SetClosure { prefix, closure });

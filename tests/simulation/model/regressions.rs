@@ -7,8 +7,7 @@ use sidelock_table::command::{
     Policy, Release, SequencedOperation, Take,
 };
 use sidelock_table::id::{
-    ClaimId, ClaimRef, Generation, LockName, OwnerId, RenewalNumber, Revision, Seq, SessionId,
-    SessionKey,
+    ClaimId, ClaimRef, Generation, LockName, OwnerId, RenewalNumber, Seq, SessionId, SessionKey,
 };
 use sidelock_table::reply::{DurableReply, OperationReply, Refusal, Reply, SequencedReply};
 use sidelock_table::team::Team;
@@ -167,11 +166,7 @@ impl DurableTest {
             reason: "index rebuild".into(),
             operator: "ann".into(),
             grace_ms: 2_000,
-            revokes: false,
-            forces: false,
-            reopens: false,
-            since: Revision(0),
-            is_revoking: false,
+            ..Closure::default()
         };
         self.0.run.step(&Command::SetClosure {
             prefix: prefix.into(),

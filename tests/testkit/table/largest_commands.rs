@@ -301,10 +301,7 @@ fn closure_of_all_locks() -> Command {
         operator: "ops".into(),
         grace_ms: 1_000,
         revokes: true,
-        forces: false,
-        reopens: false,
-        since: Revision(0),
-        is_revoking: false,
+        ..Closure::default()
     });
     let prefix = "".into();
     Command::SetClosure { prefix, closure }

@@ -63,6 +63,7 @@ pub struct ContentionTotalsBody {
     pub holds: u64,
     /// The number of claims that did not want to wait and found their lock in use, also those of Redis clients.
     #[schema(required = false)]
+    #[serde(default)]
     pub refused_tries: u64,
     /// How often the cluster recalled a delegation.
     pub recalls: u64,
@@ -91,6 +92,7 @@ pub struct ContendedLockBody<'a> {
     pub hold_ms: u64,
     /// The number of claims that did not want to wait and found the lock in use, also those of Redis clients.
     #[schema(required = false)]
+    #[serde(default)]
     pub refused_tries: u64,
     /// How often the cluster recalled the delegation of this lock.
     pub recalls: u64,

@@ -145,6 +145,7 @@ pub struct StatusBody<'a> {
     pub uptime_ms: u64,
     /// The text that the sidecar puts before every lock name; empty if there is none.
     #[schema(required = false, example = "shop/")]
+    #[serde(default)]
     pub name_prefix: &'a str,
     /// Lock names that start with one of these get no `name_prefix`, so other teams share them; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

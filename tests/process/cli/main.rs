@@ -12,6 +12,7 @@ mod files;
 mod flock;
 mod operate;
 mod options;
+mod other_releases;
 mod policy_warnings;
 mod replay;
 mod run;

@@ -22,6 +22,7 @@ use super::error::{ClientError, parse_problem};
 use super::exit::{self, Failure};
 use super::staleness::Staleness;
 use sidelock_config::address;
+use sidelock_config::releases::{Release, too_old};
 use sidelock_config::token_file::TokenFile;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::http_client;
@@ -330,12 +331,12 @@ impl Client {
         let own = answer.await.and_then(|(_, body)| parse(&body));
         let Versions { version, members } = own.unwrap_or_default();
         let versions = members.into_iter().map(|it| it.version).chain([version]);
-        match versions.flatten().find(|it| is_too_old(it)) {
-            None => Ok(()),
-            Some(version) => Err(ClientError::WrongServer(format!(
-                "the {kind} at {url} runs {version}, but this needs {OLDEST} or later: upgrade it, or use `sidelock` {version}"
-            ))),
+        let oldest = versions.filter_map(|it| Release::parse(&it?)).min();
+        if oldest.is_none_or(Release::is_supported) {
+            return Ok(());
         }
+        let server = format!("the {kind} at {url}");
+        Err(ClientError::WrongServer(too_old(&server)))
     }
 
     async fn request_with_headers(
@@ -590,9 +591,4 @@ async fn read_token(file: &TokenFile) -> Result<String, ClientError> {
 /// Encodes a text as one segment of a path.
 pub fn encode_path_segment(text: &str) -> String {
     utf8_percent_encode(text, PATH_ENCODE_SET).to_string()
-}
-
-const OLDEST: &str = "0.3.0";
-fn is_too_old(version: &str) -> bool {
-    version < OLDEST
 }

@@ -131,7 +131,7 @@ impl ClosureBody<'_> {
             reason: Some(self.reason.to_owned()),
             grace_ms: Some(self.grace_ms),
             revoke: Some(self.revoke),
-            // Nodes of 0.3.0 refuse the field.
+            // Fallback for 0.3.0: its nodes refuse the field.
             force: self.force.then_some(true),
         }
     }

@@ -6,6 +6,7 @@ use crate::admin_client::parse;
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::print;
 use crate::config::byte_size::HumanBytes;
+use crate::config::releases::too_old;
 use crate::views::cluster::{ClusterStatusBody, TableUsageBody};
 
 /// `answer` is that of `GET /v1/cluster`.
@@ -19,10 +20,7 @@ pub(super) fn print_usage(answer: &Value, as_json: bool) -> CommandResult {
         None if status.members.is_empty() => Err(Failure::unavailable(format!(
             "node {node} belongs to no cluster"
         ))),
-        None => Err(Failure::new(
-            FAILED,
-            format_args!("node {node} runs a release that does not count memory: upgrade it"),
-        )),
+        None => Err(Failure::new(FAILED, too_old(&format!("node {node}")))),
     }
 }
 

@@ -53,12 +53,12 @@ fn the_command_gets_variables_and_run_exits_with_its_code() {
 }
 
 #[test]
-fn a_sidecar_that_is_too_old_is_reported_with_its_release() {
+fn a_sidecar_that_is_too_old_gets_a_clear_message() {
     let sidecar = FakeSidecar::start(Behavior::Older, LEASE_MS);
     let output = output(sidecar.run().args(["x", "echo", "ran"]));
     assert_eq!(output.status.code(), Some(69), "{output:?}");
     let message = String::from_utf8_lossy(&output.stderr);
-    assert!(message.contains("runs 0.1.0, but this needs"), "{message}");
+    assert!(message.contains("runs a release before"), "{message}");
     assert!(output.stdout.is_empty());
     assert_eq!(sidecar.count("PUT"), 1);
 }

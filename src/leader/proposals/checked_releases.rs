@@ -26,12 +26,19 @@ pub(super) fn guard<R>(entry: &mut EntryContents<R>, table: &Table) {
             continue;
         }
         let takes_id = |command: &Command| taken_ids(command).any(|id| *id == release.id);
-        if table.last_claim_with(&table.released_id(release)) != checked {
+        let id = table.released_id(release);
+        if table.last_claim_with(&id) != checked {
             release.attempt = Some(UNUSED_ATTEMPT);
         } else if taken.contains(&release.id)
             && let Some(first) = earlier.iter().position(takes_id)
         {
-            entry.move_forward(at, first);
+            let attempt = table.durable_view(&id).map(|it| it.attempt);
+            // A give-back of the claim keeps its lead, because it ends the claim without a minimum hold.
+            let is_give_back = |it: &usize| matches!(&earlier[*it], Command::ReleaseDurable(it) if it.id == release.id && it.attempt == attempt);
+            let moved: Vec<usize> = (first..at).filter(is_give_back).chain([at]).collect();
+            for (from, to) in moved.into_iter().zip(first..) {
+                entry.move_forward(from, to);
+            }
         }
     }
 }

@@ -144,7 +144,8 @@ fn a_waiter_ends_if_its_id_belongs_to_somebody_else_by_now() {
 
 #[test]
 fn a_renewal_that_crosses_the_grant_is_repeated_if_the_cluster_has_dropped_it() {
-    for shares_entry_with_grant in [false, true] {
+    // A renewal that shares an entry with the grant reports the holder.
+    for holder_renewals in [None, Some(0), Some(1)] {
         let mut bench = Bench::open();
         let waiter = enqueue(&mut bench, queueing("a", 60_000));
         let value = Some("new".into());
@@ -160,9 +161,12 @@ fn a_renewal_that_crosses_the_grant_is_repeated_if_the_cluster_has_dropped_it() 
             Ok(DurableReply::Found(waiter.unconfirmed.clone())),
         );
         assert_eq!(sent(&mut bench).1, confirmation(0, None));
-        let report = match shares_entry_with_grant {
-            true => waiter.unconfirmed,
-            false => waiter.queued,
+        let report = match holder_renewals {
+            None => waiter.queued,
+            Some(count) => DurableView {
+                number: RenewalNumber(count),
+                ..waiter.unconfirmed
+            },
         };
         respond(&mut bench, call, Ok(DurableReply::Found(report)));
         assert!(bench.response_to(renewer).is_none());

@@ -204,6 +204,22 @@ fn a_queued_release_does_not_end_the_next_claim_with_its_id() {
 }
 
 #[test]
+fn a_release_that_passes_a_repeated_request_stays_behind_its_give_back() {
+    let (mut table, session) = table_with_session(NEWEST);
+    let mut take = take("nightly");
+    (take.session, take.attempt, take.min_hold_ms) = (session, 1, 60_000);
+    let take = Command::Take(take);
+    table.apply(5, &take);
+    let give_back = Command::ReleaseDurable(DurableRelease {
+        attempt: Some(1),
+        ..release("nightly")
+    });
+    let (queued, app) = (vec![take, give_back], caller(None, MayClaim("")));
+    let outcome = release_in_queue(&mut table, Vec::new(), queued, &app, release("nightly"));
+    assert_eq!(outcome, (None, 0), "no minimum hold begins");
+}
+
+#[test]
 fn a_give_back_follows_its_request_while_another_team_has_the_id() {
     // Only such an id reaches the claim of another team.
     const ID: &str = "7f3a9c1e5b2d4f608a7c3e9b1d5f2a46";

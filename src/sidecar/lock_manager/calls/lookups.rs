@@ -196,8 +196,13 @@ impl Step<'_> {
         let has_met_waiter = match report.stage {
             DurableStage::Waiting { .. } | DurableStage::AwaitingConsent { .. } => true,
             // The report shows the end of the renewal's entry.
-            DurableStage::Holding { ending, .. } => ending.is_none() && is_unconfirmed(report),
-            DurableStage::Ended { .. } => false,
+            DurableStage::Holding { ending: None, .. } => match report.grant_stage() {
+                GrantStage::Unconfirmed => true,
+                // Fallback for 0.4.0: its leaders confirm some grants in advance.
+                GrantStage::Confirmed => !shows_terms(report, None, value),
+                GrantStage::InUse => false,
+            },
+            DurableStage::Holding { .. } | DurableStage::Ended { .. } => false,
         };
         let (_, lease) = self.claims.live_lease(self.claims.key_of(id)?)?;
         let has_crossed = has_met_waiter && lease.confirmed_attempt == Some(report.attempt);

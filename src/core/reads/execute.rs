@@ -101,8 +101,9 @@ impl TableSource<'_> {
         }
     }
 
+    /// A replay shows what its backup has. After a restore, that includes claims over locks that have moved.
     fn check_served(self, query: &AnyQuery) -> Result<(), ReadFailure> {
-        if let Scope::Lock(name) = query.scope()
+        if let (Self::Node(_), Scope::Lock(name)) = (self, query.scope())
             && let Some(moved) = self.read(|table| moved_lock(table, name))
         {
             return Err(ReadFailure::Moved(moved));

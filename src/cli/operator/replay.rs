@@ -21,6 +21,7 @@ use crate::core::auth::access::Rights;
 use crate::core::backup::replay::{MoveError, Replay, Target};
 use crate::core::backup::replayed_table::ReplayedTable;
 use crate::core::reads::execute::{TableSource, execute};
+use crate::core::reads::failure::ReadFailure;
 use crate::core::replay_server;
 use crate::queries::ListedQuery;
 use crate::queries::explanation::ExplainLock;
@@ -167,6 +168,10 @@ async fn print_all_locks(args: &Args, table: &ReplayedTable) -> CommandResult {
 async fn print_lock(args: &Args, table: &ReplayedTable, name: LockName) -> CommandResult {
     let (source, query) = (TableSource::Replay(table), ExplainLock::new(name).erase());
     let result = execute(source, &query, &Rights::default(), Consistency::Cached).await;
+    if let Err(moved @ ReadFailure::Moved(_)) = result {
+        print::note(&moved.to_string());
+        return Ok(exit::OK);
+    }
     let explanation = result.map_err(Failure::usage)?.0.take::<ExplainLock>();
     let mut lock = LockExplanationBody::new(table.freshness(), &explanation);
     // Its events are printed already.

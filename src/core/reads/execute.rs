@@ -101,10 +101,11 @@ impl TableSource<'_> {
         }
     }
 
-    /// A replay shows what its backup has. After a restore, that includes claims over locks that have moved.
+    /// After a restore, a table can have claims over locks that have moved. Only a replay shows them.
     fn check_served(self, query: &AnyQuery) -> Result<(), ReadFailure> {
-        if let (Self::Node(_), Scope::Lock(name)) = (self, query.scope())
+        if let Scope::Lock(name) = query.scope()
             && let Some(moved) = self.read(|table| moved_lock(table, name))
+            && !matches!(self, Self::Replay(it) if it.table().lock(name).is_some())
         {
             return Err(ReadFailure::Moved(moved));
         }

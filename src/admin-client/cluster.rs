@@ -78,7 +78,21 @@ impl ClusterClient {
             }
         }
         loop {
-            match async { send(self.node().await?).await }.await {
+            let attempt = async {
+                let answer = send(self.node().await?).await;
+                // A ready node may still redirect to a dead leader, while another one knows the new leader.
+                if answer.as_ref().is_err_and(|it| {
+                    it.is_node_unavailable() && !matches!(it, ClientError::Problem { .. })
+                }) {
+                    for node in &self.nodes {
+                        if let Ok(body) = send(node.clone()).await {
+                            return Ok(body);
+                        }
+                    }
+                }
+                answer
+            };
+            match attempt.await {
                 Err(error) if error.is_node_unavailable() && BootClock.now() < deadline => {}
                 answer => return answer,
             }

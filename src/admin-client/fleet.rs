@@ -12,7 +12,7 @@ use crate::exit::{self, Failure};
 use sidelock_config::inert_text;
 use sidelock_views::fleet::directory::FleetDirectory;
 
-/// How many clusters are called at once. Each takes a connection to each of its nodes.
+/// Each cluster takes a connection to each of its nodes.
 const CONCURRENT_CLUSTERS_MAX: usize = 32;
 
 /// Something for each cluster, with the cluster's name.
@@ -23,6 +23,8 @@ pub struct FleetClient {
     pub clusters: ByCluster<ClusterClient>,
     /// How long each cluster has for the choice of a node and the request together.
     pub time_limit: Duration,
+    /// How many clusters are called at once.
+    pub concurrency: usize,
 }
 
 /// A change that has not reached all clusters.
@@ -42,6 +44,7 @@ impl FleetClient {
         Self {
             clusters: clusters.collect(),
             time_limit: Duration::MAX,
+            concurrency: CONCURRENT_CLUSTERS_MAX,
         }
     }
 
@@ -62,7 +65,7 @@ impl FleetClient {
                 (name.clone(), result.unwrap_or_else(late))
             });
         }
-        let results = stream::iter(requests).buffered(CONCURRENT_CLUSTERS_MAX);
+        let results = stream::iter(requests).buffered(self.concurrency);
         results.collect().await
     }
 

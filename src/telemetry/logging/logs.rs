@@ -127,7 +127,9 @@ fn with_audit_trail(filter: EnvFilter) -> EnvFilter {
 /// Users name a layer by its public path, `sidelock::core`, but the layer logs under its crate's name, `sidelock_core`. Only
 /// `sidelock::cli` and `sidelock::trace` are no crates, so each directive stays and gets a twin.
 fn with_crate_names(filter: &str) -> String {
-    format!("{filter},{}", filter.replace("sidelock::", "sidelock_"))
+    // The keeper's name in earlier releases.
+    let twins = filter.replace("sidelock::cli::keeper", "sidelock::keeper");
+    format!("{filter},{}", twins.replace("sidelock::", "sidelock_"))
 }
 
 #[cfg(test)]

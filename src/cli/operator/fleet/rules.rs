@@ -15,7 +15,6 @@ use crate::cli::exit::{self, Failure};
 use crate::cli::print;
 use crate::fleet::slot_move::Move;
 use crate::http::closure_bodies::ClosureList;
-use crate::views::policies::PolicyBody;
 
 pub const ADVICE: &str = "repeat `sidelock policies apply`, `locks close` or `locks open`";
 
@@ -24,6 +23,12 @@ pub const ADVICE: &str = "repeat `sidelock policies apply`, `locks close` or `lo
 enum RuleKind {
     Policy,
     Closure,
+}
+
+/// A policy of any release, whatever its rules are.
+#[derive(serde::Deserialize)]
+struct AnyPolicy {
+    prefix: String,
 }
 
 /// By kind and prefix, the body that sets each rule.
@@ -45,7 +50,7 @@ impl Rules {
         let policies: Page = cluster.get("/v1/policies?consistency=linearizable").await?;
         // A listed policy is its own request, so it keeps the rules of later releases.
         for policy in policies.items {
-            let prefix = parse::<PolicyBody>(&policy)?.prefix.unwrap_or_default();
+            let prefix = parse::<AnyPolicy>(&policy)?.prefix;
             rules.insert((RuleKind::Policy, prefix), policy);
         }
         let closures: Value = cluster.get("/v1/closures?consistency=linearizable").await?;
@@ -138,7 +143,14 @@ pub async fn copy(others: &Clusters, name: &str, new: &ClusterClient) -> Result<
             RuleKind::Closure => (Method::POST, "/v1/closures".to_owned()),
         };
         new.request(method, &path, Some(rule), REQUEST_TIMEOUT)
-            .await?;
+            .await
+            .map_err(|error| {
+                let Failure { exit_code, message } = error.into();
+                Failure::new(
+                    exit_code,
+                    format_args!("cannot copy {rule} to cluster {name}: {message}"),
+                )
+            })?;
         if let Some(old) = own.0.insert(key.clone(), rule.clone()) {
             print::note(&format!("the rule of the fleet replaces {old} in {name}"));
         }

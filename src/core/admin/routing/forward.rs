@@ -69,7 +69,8 @@ pub(super) async fn forward(
     let client = Client::for_peers(admin.access_control.credentials.as_ref(), operator);
     let client = client.map_err(|failure| partial(directory.other_names(), failure.message))?;
     let mut others = FleetClient::others(&client, directory);
-    others.time_limit = FORWARD_TIMEOUT;
+    // All at once, so that the limit also holds for the whole change.
+    (others.time_limit, others.concurrency) = (FORWARD_TIMEOUT, usize::MAX);
     // The handler has parsed the body, unless the request needs none.
     let body = &serde_json::from_slice::<Value>(body).ok();
     let change = |node: Client| async move {

@@ -13,7 +13,7 @@ pub(crate) const UNUSED_ATTEMPT: u64 = u64::MAX;
 
 /// `table` has applied all earlier entries. If the id has passed on there, the release only reads the new claim. Otherwise the
 /// release goes before the entry's requests for that id.
-pub(super) fn guard<R>(entry: &mut EntryContents<R>, table: &Table) {
+pub(super) fn bind_to_checked_claims<R>(entry: &mut EntryContents<R>, table: &Table) {
     let mut taken = BTreeSet::new();
     for at in 0..entry.commands.len() {
         taken.extend(taken_ids(&entry.commands[at]).cloned());

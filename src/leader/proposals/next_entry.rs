@@ -241,7 +241,7 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         if deadlock.is_none() && entry.commands.is_empty() {
             return None;
         }
-        checked_releases::guard(&mut entry, table);
+        checked_releases::bind_to_checked_claims(&mut entry, table);
         for command in freeing.into_iter().chain(hints).chain(deadlock) {
             self.queue.insert_early(&mut entry, command, R::default());
         }

@@ -125,7 +125,7 @@ impl Step<'_> {
         access: Access,
         result: CallResult,
     ) {
-        let repeated = || self.crossed_renewal(id, &access, report_in(&result)?);
+        let repeated = || self.renewal_to_repeat(id, &access, report_in(&result)?);
         if let Some(request) = follow_up(id, &access, &result).or_else(repeated) {
             return self.call_cluster(caller, request, CallPurpose::Access(id.clone(), access));
         }
@@ -184,7 +184,7 @@ impl Step<'_> {
     }
 
     /// Below table version 5, the cluster drops the terms of a waiter. If their renewal has crossed the grant, it is sent again.
-    fn crossed_renewal(
+    fn renewal_to_repeat(
         &self,
         id: &ClaimId,
         access: &Access,

@@ -2,16 +2,18 @@
 
 import contextlib
 import os
+import re
 import shutil
 
 import pages
-from copies import Copy, Wrong, living
+from copies import Copy, Wrong, living, same
 from pykit import Certificates, Cluster, call, clean_environment, run, wait_for
 from pykit.production import Credentials, ProductionCluster
 from sidecar import Sidecar
 
 NEW, LOST = 4, 2  # the node that the guide adds, and the one that it replaces
 HELD = "orders/42"  # the lock that it looks at and takes away
+PRINTS = re.compile(r"# prints (\S+?)(?:: .*)?$", re.MULTILINE)  # a block with such comments prints exactly these lines
 # The pages of each run, in the order in which their commands are pasted. A section that a run names after `#` belongs only to that run.
 PAGES = {
     "operators": [f"operate/{page}" for page in ("cluster", "backup", "monitoring", "maintenance")],
@@ -47,7 +49,9 @@ def paste(document, directory, prepare):
     for number, block in enumerate(blocks, 1):
         env = clean_environment(PATH=path, **prepare(block))
         try:
-            Copy(f"block-{number}", ["bash", "-euo", "pipefail", "-c", block], directory, env).finish()
+            printed = Copy(f"block-{number}", ["bash", "-euo", "pipefail", "-c", block], directory, env).finish()
+            if promised := PRINTS.findall(block):
+                same("the output", printed, promised)
         except Wrong as wrong:
             raise Wrong(f"\n{block}{wrong}") from None
 

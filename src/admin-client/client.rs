@@ -89,6 +89,8 @@ pub struct Client {
     cluster: Option<String>,
     /// See [`Self::for_peers`].
     operator: Option<Arc<str>>,
+    /// See [`Self::with_preference`].
+    preference: Option<&'static str>,
     /// How long the response to a `GET` may take.
     read_timeout: Duration,
 }
@@ -136,6 +138,7 @@ impl Client {
             is_anonymous: credentials.is_some_and(|it| it.identity().is_none()),
             cluster: None,
             operator: None,
+            preference: None,
             read_timeout: REQUEST_TIMEOUT,
         })
     }
@@ -148,6 +151,14 @@ impl Client {
         let url = format!("{}peer.invalid", scheme(credentials));
         let client = Self::new(&url, ServerKind::Peer, credentials)?;
         Ok(Self { operator, ..client })
+    }
+
+    /// Sends the header `Prefer` of RFC 7240 with each request.
+    pub fn with_preference(&self, preference: Option<&'static str>) -> Self {
+        Self {
+            preference,
+            ..self.clone()
+        }
     }
 
     /// Nodes forward no change of this client, and refuse its requests if they belong to another cluster.
@@ -184,6 +195,9 @@ impl Client {
 
     fn prepare(&self, method: Method, url: String) -> reqwest::RequestBuilder {
         let mut request = self.http.request(method, url);
+        if let Some(preference) = self.preference {
+            request = request.header("prefer", preference);
+        }
         if let Some(operator) = &self.operator {
             request = request.header(OPERATOR_HEADER, operator.as_bytes());
         }

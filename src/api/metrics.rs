@@ -24,7 +24,8 @@ pub fn collect_metrics(sidecar: &dyn Sidecar) -> &Registry {
     let (tunnels, direct): (Vec<_>, Vec<_>) = connected.partition(|node| node.through.is_some());
     let stats = SidecarStats {
         claims_granted: status.granted,
-        claims_queued: status.queued,
+        claims_queued: status.queued - status.standbys,
+        claims_standby: status.standbys,
         local_grants: status.granted_locally,
         delegations: status.delegations,
         session_safe: sessions

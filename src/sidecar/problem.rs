@@ -344,7 +344,7 @@ fn deadlock_problem(cycle: &[WaitEdge]) -> Problem {
 }
 
 fn party(claim: &ClaimSummary) -> String {
-    match &claim.info.app {
+    match claim.info.app.as_ref().filter(|app| !app.is_anonymous()) {
         Some(app) => format!("{app} on {}", claim.identity),
         None => format!("{} on {}", claim.info.owner, claim.identity),
     }
@@ -355,7 +355,8 @@ fn held_by(contention: &LockContention) -> Option<String> {
     let holder = contention.holder.as_deref()?;
     let info = &holder.info;
     let is_stated = !info.owner.is_implicit() && info.owner != OwnerId::of(&info.claim_id);
-    Some(match is_stated && info.app.is_some() {
+    let names_app = info.app.as_ref().is_some_and(|app| !app.is_anonymous());
+    Some(match is_stated && names_app {
         true => format!("{} ({})", info.owner, party(holder)),
         false => party(holder),
     })

@@ -174,7 +174,9 @@ impl TelemetryLog {
         let (Some(events), Some(lock)) = (&mut self.0, claim.request.locks.first()) else {
             return;
         };
-        if let Some(queue_entry) = &claim.queue_entry {
+        if let Some(queue_entry) = &claim.queue_entry
+            && !claim.request.is_candidate()
+        {
             let wait = EndedWait::new(claim, lock, queue_entry, "granted");
             events.push(TelemetryEvent::GrantedAfterWait(Box::new(wait)));
         }
@@ -226,7 +228,7 @@ impl TelemetryLog {
             return;
         };
         match &claim.queue_entry {
-            Some(queue_entry) if held.is_none() => {
+            Some(queue_entry) if held.is_none() && !claim.request.is_candidate() => {
                 let outcome = how.reason.map_or(how.state.as_str(), ClaimReason::as_str);
                 let wait = EndedWait::new(claim, lock, queue_entry, outcome);
                 events.push(TelemetryEvent::WaitAbandoned(Box::new(wait)));

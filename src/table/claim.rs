@@ -39,6 +39,11 @@ impl ClaimInfo {
         }
     }
 
+    /// See [`AppInfo::is_candidate`].
+    pub fn is_candidate(&self) -> bool {
+        self.app.as_ref().is_some_and(|app| app.is_candidate)
+    }
+
     /// The greatest result of [`Self::detail_bytes`].
     pub const DETAIL_BYTES_MAX: usize = 4 * APP_TEXT_BYTES_MAX;
 
@@ -69,6 +74,8 @@ pub struct AppInfo {
     /// The thread or task.
     pub thread: Box<str>,
     pub call_site: Box<str>,
+    /// The claim is for an election. Until it leads, it is a standby, whose wait is not contention.
+    pub is_candidate: bool,
 }
 
 impl AppInfo {
@@ -78,6 +85,11 @@ impl AppInfo {
         short.replace(char::is_control, " ").into()
     }
 
+    /// Whether it names no code. A candidate need not.
+    pub fn is_anonymous(&self) -> bool {
+        self.pid == 0 && self.text_bytes() == 0
+    }
+
     pub fn text_bytes(&self) -> usize {
         let Self {
             service,
@@ -85,6 +97,7 @@ impl AppInfo {
             pid: _,
             thread,
             call_site,
+            is_candidate: _,
         } = self;
         service.len() + program.len() + thread.len() + call_site.len()
     }

@@ -4,6 +4,8 @@
 //! every field, so that a new one does not compile until it is handled: give it a [`Feature`], and clear it like `app`.
 //! If a caller must not lose it silently, also refuse the request before it is proposed.
 
+use std::sync::Arc;
+
 use crate::claim::{AppInfo, ClaimInfo, LockRequest};
 use crate::command::{
     Acquire, Change, Command, ConsentRule, EndedClaim, Operation, Policy, RetainedClaim, Take,
@@ -155,12 +157,20 @@ impl ClaimInfo {
             trace_id: _,
             app,
         } = self;
+        if let Some(stated) = app
+            && stated.is_candidate
+            && version < Feature::Candidates.since()
+        {
+            Arc::make_mut(stated).is_candidate = false;
+            app.take_if(|rest| rest.is_anonymous());
+        }
         if let Some(AppInfo {
             service: _,
             program: _,
             pid: _,
             thread: _,
             call_site: _,
+            is_candidate: _,
         }) = app.as_deref()
             && version < Feature::AppInfo.since()
         {
@@ -195,5 +205,29 @@ impl Policy {
                     within_ms: _,
                 }),
         } = self;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::ClaimId;
+
+    #[test]
+    fn a_candidate_is_a_plain_claim_until_the_upgrade_is_finalized() {
+        let app = |pid, is_candidate| {
+            Some(Arc::new(AppInfo {
+                pid,
+                is_candidate,
+                ..AppInfo::default()
+            }))
+        };
+        for (version, pid, expected) in [(4, 7, app(7, false)), (4, 0, None), (5, 0, app(0, true))]
+        {
+            let mut info = ClaimInfo::new(ClaimId::parse("c").unwrap());
+            info.app = app(pid, true);
+            info.remove_newer_fields(version);
+            assert_eq!(info.app, expected);
+        }
     }
 }

@@ -110,6 +110,8 @@ pub enum Feature {
     /// New history records and locks that become free join rings, which are stored in chunks. A team's history is divided among
     /// its classes of locks, and the review of a policy skips these free locks.
     Rings,
+    /// The field [`crate::claim::AppInfo::is_candidate`].
+    Candidates,
 }
 
 impl Feature {
@@ -153,6 +155,7 @@ impl Feature {
             | Self::RenewedTerms
             | Self::RepeatedConfirmations
             | Self::PausedDelegations
+            | Self::Candidates
             | Self::Rings => 5,
         }
     }

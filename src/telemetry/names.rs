@@ -62,7 +62,7 @@ pub const METRICS: &[Metric] = &[
     metric(Sidecar, "sidelock_decisions", Counter, &["outcome"], "Claims by outcome: granted, refused, failed (no decision was possible) or late (decided more than 1 s after the wait ended)"),
     metric(Sidecar, "sidelock_grants", Counter, &[], "Claims that were granted in the response to their request. Excludes claims with the field `queue` that were granted later"),
     metric(Sidecar, "sidelock_local_grants", Counter, &[], "Claims that the sidecar granted under a delegation, without calling the cluster"),
-    metric(Sidecar, "sidelock_claims", Gauge, &["state"], "Claims of this sidecar, by state: granted or queued"),
+    metric(Sidecar, "sidelock_claims", Gauge, &["state"], "Claims of this sidecar, by state: granted, queued, or standby (waits in an election)"),
     metric(Sidecar, "sidelock_claims_ended", Counter, &["state"], "Claims that have ended: released, expired, lost, cancelled, revoked"),
     metric(Both, "sidelock_wait_seconds", Traced, &[], "Time that a claim spent in the queue before its grant; only for claims that had to wait"),
     metric(Sidecar, "sidelock_wait_budget_exceeded", Counter, &["policy"], "Waits that exceeded the `wait_budget_ms` of a policy, whether or not the claim was granted; the label is the prefix of the policy"),

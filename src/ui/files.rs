@@ -44,7 +44,6 @@ const FILES: &[(&str, &str, &[u8])] = files![
     "graph-layout.js" JS,
     "url-state.js" JS,
     "views.js" JS,
-    "elections.js" JS,
     "lock-history.js" JS,
     "claim-names.js" JS,
     "identity.js" JS,

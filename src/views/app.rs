@@ -29,6 +29,10 @@ pub struct AppBody<'a> {
     #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false, example = "jobs.py:17")]
     pub call_site: &'a str,
+    /// True for a candidate in an election (`Prefer: candidate`); absent otherwise. A candidate that waits is a standby.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub candidate: bool,
 }
 
 impl<'a> AppBody<'a> {
@@ -47,6 +51,7 @@ impl<'a> AppBody<'a> {
             pid,
             thread,
             call_site,
+            is_candidate,
         } = app?;
         Some(Self {
             service,
@@ -54,6 +59,7 @@ impl<'a> AppBody<'a> {
             pid: (*pid > 0).then_some(u64::from(*pid)),
             thread,
             call_site,
+            candidate: *is_candidate,
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::context::AppState;
 use crate::openapi_params::ClaimIdPath;
 use crate::requests::action_bodies::{RenewRequestBody, parse_renew};
 use crate::requests::claim_body::{ClaimRequestBody, parse_claim};
-use crate::requests::prefer::{ASYNC_APPLIED, prefers_async};
+use crate::requests::prefer::{ASYNC_APPLIED, is_candidate, prefers_async};
 use crate::requests::query::{QueryParams, claim_id, client_id};
 use crate::responses::claim_events::{ClaimBinding, claim_events_response};
 use crate::responses::claims::{ClaimBody, ClaimList, has_ended};
@@ -54,6 +54,7 @@ const SIDELOCK_CLAIM_ID: HeaderName = HeaderName::from_static("sidelock-claim-id
     params(
         ClaimIdPath,
         ("client" = inline(Option<String>), Query, description = "The id of an open client stream", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
+        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention"),
     ),
     request_body = ClaimRequestBody,
     responses(
@@ -72,7 +73,7 @@ pub(crate) async fn put_claim(
     let id = claim_id(request.uri())?;
     let params = QueryParams::parse(request.uri(), &["client"])?;
     let trace = RequestTrace::of(&request);
-    let mut claim = parse_claim(&read_body(request).await?)?;
+    let mut claim = read_claim(request).await?;
     let client = params
         .get("client")
         .map(|client| state.clients.get(client_id(client)?))
@@ -92,6 +93,9 @@ pub(crate) async fn put_claim(
 /// (`wait_ms`), the stream begins at once and reports the grant or the end of the wait.
 #[utoipa::path(
     post, path = "/v1/claims", operation_id = "createClaim", tag = "claims",
+    params(
+        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention"),
+    ),
     request_body = ClaimRequestBody,
     responses(
         (status = 200, description = "The event stream of the claim, if the client accepts it", content_type = "text/event-stream", body = String),
@@ -109,7 +113,7 @@ pub(crate) async fn create_claim(
     let trace = RequestTrace::of(&request);
     let connection = StreamConnection::of(&request);
     let is_stream = prefers_event_stream(request.headers());
-    let mut claim = parse_claim(&read_body(request).await?)?;
+    let mut claim = read_claim(request).await?;
     if is_stream && claim.is_durable {
         return Err(durable_binding());
     }
@@ -134,6 +138,11 @@ pub(crate) async fn create_claim(
     let mut response = claim_events_response(sidecar, id, None, Some(binding), shutdown);
     response.headers_mut().insert(SIDELOCK_CLAIM_ID, id_header);
     Ok(response)
+}
+
+async fn read_claim(request: Request) -> Result<ClaimRequest, Problem> {
+    let is_candidate = is_candidate(request.headers());
+    parse_claim(&read_body(request).await?, is_candidate)
 }
 
 /// With several clusters, the id names the hash slot of the first lock, so that every sidecar finds the claim.

@@ -39,8 +39,11 @@ json_object!(AppRequestBody {
     call_site
 });
 
-/// `None` if the body says nothing.
-pub(crate) fn parse_app(body: AppRequestBody) -> Result<Option<Arc<AppInfo>>, Problem> {
+/// `None` if the request says nothing.
+pub(crate) fn parse_app(
+    body: AppRequestBody,
+    is_candidate: bool,
+) -> Result<Option<Arc<AppInfo>>, Problem> {
     let text = |text: Option<String>| AppInfo::text(&text.unwrap_or_default());
     let pid = number_in("app.pid", body.pid, (0, u32::MAX.into()))?;
     let app = AppInfo {
@@ -49,6 +52,7 @@ pub(crate) fn parse_app(body: AppRequestBody) -> Result<Option<Arc<AppInfo>>, Pr
         pid: u32::try_from(pid.unwrap_or(0)).expect("checked to fit"),
         thread: text(body.thread),
         call_site: text(body.call_site),
+        is_candidate,
     };
     Ok((app != AppInfo::default()).then(|| Arc::new(app)))
 }

@@ -170,7 +170,7 @@ pub(crate) enum LockModeSchema {
 }
 
 /// Parses and checks a claim.
-pub(crate) fn parse_claim(bytes: &[u8]) -> Result<ClaimRequest, Problem> {
+pub(crate) fn parse_claim(bytes: &[u8], is_candidate: bool) -> Result<ClaimRequest, Problem> {
     let request = parse_body(bytes)?;
     let locks = parse_locks(&request)?;
     let queue = request.queue.unwrap_or(false);
@@ -205,7 +205,7 @@ pub(crate) fn parse_claim(bytes: &[u8]) -> Result<ClaimRequest, Problem> {
         is_durable,
         is_resumable: false,
         has_new_id: false,
-        app: parse_app(request.app.unwrap_or_default().value)?,
+        app: parse_app(request.app.unwrap_or_default().value, is_candidate)?,
     })
 }
 

@@ -4,6 +4,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 
 const RESPOND_ASYNC: &str = "respond-async";
 const REQUIRE_RENEWALS: &str = "require-renewals";
+const CANDIDATE: &str = "candidate";
 
 /// The header of a response that has not waited.
 pub(crate) const ASYNC_APPLIED: (HeaderName, HeaderValue) = applied(RESPOND_ASYNC);
@@ -25,6 +26,11 @@ pub(crate) fn prefers_async(headers: &HeaderMap) -> bool {
 /// Whether the claims of a client's stream are to expire when the client stops renewing them.
 pub(crate) fn prefers_renewals(headers: &HeaderMap) -> bool {
     prefers(headers, REQUIRE_RENEWALS)
+}
+
+/// Whether a claim is for an election. Not a field of the body, because earlier sidecars refuse fields that they do not know.
+pub(crate) fn is_candidate(headers: &HeaderMap) -> bool {
+    prefers(headers, CANDIDATE)
 }
 
 fn prefers(headers: &HeaderMap, preference: &str) -> bool {

@@ -188,9 +188,10 @@ impl Acquisition<'_> {
         let body = json!(self.spec.body(wait));
         let wait = wait.unwrap_or(ClaimRequest::FOREVER);
         let (client, path) = (self.client, format!("/v1/claims/{}", self.id));
+        let claimant = client.with_preference(self.spec.args.candidate.then_some("candidate"));
         tokio::select! {
             biased;
-            answer = client.request(Method::PUT, &path, Some(&body), wait + REQUEST_TIMEOUT) => answer,
+            answer = claimant.request(Method::PUT, &path, Some(&body), wait + REQUEST_TIMEOUT) => answer,
             error = poll_while_queued(client, &path, &mut self.was_queued) => Err(error),
         }
     }

@@ -54,6 +54,9 @@ pub struct ClaimArgs {
     /// Text that others can read while the lock is held, such as the address of a leader; at most 4096 bytes
     #[arg(long, value_name = "TEXT")]
     pub value: Option<String>,
+    /// Wait as a candidate in a leader election. The wait does not count as contention
+    #[arg(long)]
+    pub candidate: bool,
     #[command(flatten)]
     pub sidecar: SidecarEndpoint,
     // Without an environment variable: CMD inherits SIDELOCK_NAME, and may itself call `sidelock run`.

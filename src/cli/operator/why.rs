@@ -106,9 +106,11 @@ fn waiter_row(waiter: &WaiterExplanationBody) -> Row {
     let claim = &waiter.waiter;
     let names = [claim.claim_id, claim.owner, claim.identity, claim.mode];
     let mut row = claim_cells("WAITER", names, claim.app);
+    let is_standby = claim.app.is_some_and(|app| app.candidate);
+    let role = if is_standby { "standby: " } else { "" };
     row.extend([
         ("POSITION", waiter.position.to_string()),
-        ("WHY", waiter.why.clone()),
+        ("WHY", format!("{role}{}", waiter.why)),
     ]);
     row
 }

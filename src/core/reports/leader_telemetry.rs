@@ -51,7 +51,7 @@ struct LeaderTelemetryInner {
 #[derive(Default)]
 struct LeaderTelemetryState {
     contention: ContentionTracker,
-    /// Claims in wait queues.
+    /// Claims in wait queues, except the standbys of elections.
     waits: BTreeMap<ClaimRef, ObservedWait>,
     /// The waits of claims that hold, as measured here. The end of a claim brings the duration that its app was given. By
     /// id, because a claim gets a new seq when its delegation is returned.
@@ -121,9 +121,11 @@ impl LeaderTelemetry {
         attempts: FailedAttempts,
     ) {
         let (lock, count) = (&attempts.lock.name, attempts.refused_tries);
-        self.with_contention(|tracker| {
-            tracker.record_refused_tries(self.now(), (&team, lock), count)
-        });
+        if !attempts.info.is_candidate() {
+            self.with_contention(|tracker| {
+                tracker.record_refused_tries(self.now(), (&team, lock), count)
+            });
+        }
         self.0
             .attempts
             .lock()
@@ -305,12 +307,13 @@ impl LeaderTelemetry {
         match &record.event {
             // A claim that does not want to wait is queued only until a sidecar has reported whether it uses the lock.
             HistoryEvent::Queued if table.is_try(record.claim) => {}
+            HistoryEvent::Queued if record.info.is_candidate() => {}
             HistoryEvent::Queued => state.start_wait(now, table, record, lock),
             HistoryEvent::Granted { .. } => {
                 self.0.metrics.count_event(CountedEvent::Grant);
                 self.finish_wait(state, now, record);
                 // Only the grant of a claim that has waited at its sidecar has this duration.
-                if record.details.waited_ms > 0 {
+                if record.details.waited_ms > 0 && !record.info.is_candidate() {
                     let sample = finished_wait(record, reported_wait(record), None, now);
                     state.contention.record_wait(now, lock, sample);
                 }
@@ -420,7 +423,7 @@ impl LeaderTelemetryState {
             if count + 1 == EARLIER_WAITS_PER_ENTRY {
                 self.earlier_waits = WaitScan::UpTo(claim);
             }
-            if self.waits.contains_key(&claim) || table.is_try(claim) {
+            if self.waits.contains_key(&claim) || table.is_try(claim) || info.info.is_candidate() {
                 continue;
             }
             self.contention

@@ -48,7 +48,9 @@ pub struct Claims {
 /// Numbers of claims.
 #[derive(Debug, Default)]
 struct ClaimCounts {
+    /// Without standbys.
     queued: u64,
+    standbys: u64,
     held_in_session: u64,
     held_keys: u64,
     /// Without keys.
@@ -234,7 +236,7 @@ impl Claims {
 
     /// Live claims that would end with the session.
     pub fn in_session_count(&self) -> u64 {
-        self.counts.queued + self.counts.held_in_session
+        self.queued_count() + self.counts.held_in_session
     }
 
     /// Live claims that need this sidecar. Other sidecars can serve durable claims, but a Redis client knows only this one.
@@ -249,7 +251,12 @@ impl Claims {
 
     /// Claims that wait.
     pub fn queued_count(&self) -> u64 {
-        self.counts.queued
+        self.counts.queued + self.counts.standbys
+    }
+
+    /// Candidates that wait.
+    pub fn standby_count(&self) -> u64 {
+        self.counts.standbys
     }
 
     /// Released claims whose minimum hold time is not over. Walks over all claims.
@@ -578,6 +585,7 @@ impl ClaimCounts {
     fn of(&mut self, claim: &Claim) -> Option<&mut u64> {
         Some(match &claim.lease {
             _ if claim.has_ended() => return None,
+            _ if !claim.is_held() && claim.request.is_candidate() => &mut self.standbys,
             _ if !claim.is_held() => &mut self.queued,
             ClaimLease::Session => &mut self.held_in_session,
             ClaimLease::Cluster(lease) if lease.is_key => &mut self.held_keys,

@@ -113,6 +113,7 @@ pub fn merge_status(statuses: Vec<StatusView>) -> StatusView {
     statuses.fold(first, |mut all, mut more| {
         all.granted += more.granted;
         all.queued += more.queued;
+        all.standbys += more.standbys;
         all.operations_in_flight += more.operations_in_flight;
         all.frames_sent += more.frames_sent;
         all.operations_sent += more.operations_sent;

@@ -42,11 +42,13 @@ struct TelemetryState {
 
 impl TelemetryState {
     fn record_attempt(&mut self, now: Instant, mut attempt: FailedAttempts) {
-        self.contention.record_refused_tries(
-            now,
-            (&Team::default(), &attempt.lock.name),
-            attempt.refused_tries,
-        );
+        if !attempt.info.is_candidate() {
+            self.contention.record_refused_tries(
+                now,
+                (&Team::default(), &attempt.lock.name),
+                attempt.refused_tries,
+            );
+        }
         if let Some((earlier, at)) = self.attempts.remove(&attempt.series) {
             attempt.refused_tries = attempt.refused_tries.saturating_add(earlier.refused_tries);
             attempt.duration = earlier.duration + now.since(at);

@@ -60,6 +60,11 @@ impl ClaimRequest {
         self.waits_forever() || self.queue && self.wait == Duration::from_millis(WAIT_MS_MAX)
     }
 
+    /// See [`AppInfo::is_candidate`].
+    pub fn is_candidate(&self) -> bool {
+        self.app.as_ref().is_some_and(|app| app.is_candidate)
+    }
+
     pub fn has_implicit_owner(&self) -> bool {
         self.owner.as_ref().is_some_and(OwnerId::is_implicit)
     }

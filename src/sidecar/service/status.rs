@@ -114,6 +114,8 @@ pub struct StatusView {
     pub granted: u64,
     /// Claims that wait.
     pub queued: u64,
+    /// The candidates among `queued`.
+    pub standbys: u64,
     /// Operations that the cluster has not answered yet.
     pub operations_in_flight: u64,
     /// Frames sent to cluster nodes.

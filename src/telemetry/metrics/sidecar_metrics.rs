@@ -60,6 +60,7 @@ type UseLabels = [(&'static str, &'static str); 1];
 pub struct SidecarStats {
     pub claims_granted: u64,
     pub claims_queued: u64,
+    pub claims_standby: u64,
     pub local_grants: u64,
     pub delegations: u64,
     /// Time left until the safe deadline of the session.
@@ -271,6 +272,7 @@ impl SidecarMetrics {
         for (state, count) in [
             ("granted", stats.claims_granted),
             ("queued", stats.claims_queued),
+            ("standby", stats.claims_standby),
         ] {
             let labels = ClaimStateLabels { state };
             scraped.claims.get_or_create(&labels).set(count);

@@ -4,7 +4,7 @@ import { el } from './dom.js';
 import { splitIdentity } from './identity.js';
 
 /**
- * @typedef {{service?: string, program?: string, pid?: number, thread?: string, call_site?: string}} App
+ * @typedef {{service?: string, program?: string, pid?: number, thread?: string, call_site?: string, candidate?: boolean}} App
  * @typedef {{claim_id: string, owner: string, identity: string, trace_id?: string, app?: App}} Claim
  */
 
@@ -17,8 +17,16 @@ export function areIdsShown() {
   return document.querySelector('#show-ids:checked') !== null;
 }
 
+/**
+ * A candidate in an election is a standby while it waits, which is not contention.
+ * @param {Claim} claim
+ */
+export function isCandidate({ app }) {
+  return app?.candidate === true;
+}
+
 /** @param {Claim} claim */
-export function isRedisClaim({ claim_id: id }) {
+function isRedisClaim({ claim_id: id }) {
   return /^redis-([0-9a-f]{2}~|[0-9a-f]{32}$)/.test(id);
 }
 

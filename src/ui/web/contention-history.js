@@ -1,7 +1,5 @@
 // Keeps the contention of the last five minutes for the chart. The server sends only the current values.
 
-import { hasOnlyStandbys } from './elections.js';
-
 const SPAN_MIN_MS = 5_000;
 export const SPAN_MAX_MS = 300_000;
 
@@ -33,7 +31,7 @@ export class ContentionHistory {
     for (const { locks } of this.#snapshots) {
       for (const [lock, item] of locks) sums.set(lock, (sums.get(lock) ?? 0) + item[measure]);
     }
-    const contended = [...sums].filter(([lock, sum]) => sum > 0 && !hasOnlyStandbys(lock));
+    const contended = [...sums].filter(([, sum]) => sum > 0);
     contended.sort(([lockA, sumA], [lockB, sumB]) => sumB - sumA || (lockA < lockB ? -1 : 1));
     return contended.slice(0, count).map(([lock]) => ({
       lock,

@@ -2,7 +2,6 @@
 
 import { setTraceUrl } from './claim-names.js';
 import { byId } from './dom.js';
-import { updateElections } from './elections.js';
 import { subscribeToOverviews } from './overview-stream.js';
 import { createBreakDialog } from './panels/break-dialog.js';
 import { createClusterPanel } from './panels/cluster.js';
@@ -52,7 +51,6 @@ function updatePanels(overview) {
   setForbidden(overview.forbidden === true);
   latest = overview;
   callEach([header, replayBar, ...panels], (panel) => panel.update(overview));
-  updateElections(overview).then((hasChanged) => hasChanged && redraw());
 }
 
 /** Shows the same data again, also while updates are paused. A panel that loads data of its own has a method for this. */

@@ -65,6 +65,7 @@ convert_struct!(AppInfo <=> v1::AppInfo {
     pid,
     thread as app_text,
     call_site as app_text,
+    is_candidate,
 });
 
 mod app_text {

@@ -42,6 +42,7 @@ fn large(number: u64, locks: Vec<String>, mode: v1::Mode) -> Operation {
                 pid: u32::MAX,
                 thread: "t".repeat(128),
                 call_site: "c".repeat(128),
+                is_candidate: true,
             })),
         }),
         locks: locks.collect(),

@@ -14,6 +14,7 @@ mod members;
 mod net;
 mod overload;
 mod restart;
+mod standbys;
 mod versions;
 
 #[test]

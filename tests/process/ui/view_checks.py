@@ -110,9 +110,9 @@ def names_replace_ids_until_ids_are_wanted(env):
 
 @check
 def standby_is_not_contention(env):
-    def compete(lock, service, waiter=None, **fields):
+    def compete(lock, service, **fields):
         hold(one, holder := uuid.uuid4().hex, lock, app={"service": service}, wait_ms=30_000, **fields)
-        wait(two, uuid.uuid4().hex, lock, app={"service": waiter or service}, **fields)
+        wait(two, uuid.uuid4().hex, lock, app={"service": service}, **fields)
         return holder
 
     def links(selector):
@@ -121,35 +121,30 @@ def standby_is_not_contention(env):
     with small_cluster(env, "elections") as cluster:
         one, two = cluster.add_pod("one"), cluster.add_pod("two")
         cluster.start()
-        compete("leader/mail", "mail")
-        claim(two, "poll", (409,), lock="leader/mail")
-        leader = compete("scheduler", "scheduler", value="10.0.0.7")
-        compete("primary", "database", value="10.0.0.8", durable=True)
-        hold(one, "local-leader", "local", app={"program": "cron.py"}, value="a")
-        wait(one, "local-standby", "local", app={"program": "cron.py"}, value="b")
-        elections = ["leader/mail", "local", "primary", "scheduler"]
-        # Each of these lacks one property of an election.
-        compete("plain", "plain")
-        compete("mixed", "mixed", waiter="other", value="v")
-        compete("pool", "pool", value="v", limit=1)
-        holder = compete("busy", "busy", value="v")
-        for number in range(8):
-            wait(one, f"next-in-line-for-the-busy-lock-{number}", "busy", app={"service": "busy"}, value="v", priority=1, durable=True)
-            release(one, holder)
-            holder = f"next-in-line-for-the-busy-lock-{number}"
-            wait_until_equal("granted", lambda holder=holder: one.read(f"/v1/claims/{holder}")["state"])
-        contended = ["busy", "mixed", "plain", "pool"]
+        candidate = {"Prefer": "candidate"}
+        compete("mail", "mail", headers=candidate)
+        claim(two, "poll", (409,), candidate, lock="mail")
+        leader = compete("scheduler", "scheduler", headers=candidate)
+        compete("primary", "database", headers=candidate, durable=True)
+        hold(one, "local-leader", "local", headers=candidate)
+        wait(one, "local-standby", "local", headers=candidate)
+        # Neither a name, a value nor a candidate nearby makes a claim a standby.
+        compete("leader/plain", "leader/plain")
+        compete("valued", "valued", value="v")
+        compete("mixed", "mixed", headers=candidate)
+        wait(two, "intruder", "mixed", app={"service": "other"})
+        elections, contended = ["local", "mail", "mixed", "primary", "scheduler"], ["leader/plain", "mixed", "valued"]
         with open_page(env.browser, one) as ui:
             wait_until_equal(elections, lambda: links("#wait-graph-elections"))
             wait_until_equal(contended, lambda: sorted(row[0] for row in ranking(ui)))
-            assert links("#wait-graph-table") == contended and sorted(list(lanes(ui))[:4]) == contended, lanes(ui)
+            assert links("#wait-graph-table") == contended and sorted(list(lanes(ui))[:3]) == contended, lanes(ui)
             ui.page.locator("[data-key=scheduler] .bar.standby").wait_for()
             release(one, leader)
             wait_until_equal(2, ui.page.locator("[data-key=scheduler] .bar.hold").count)
             assert sorted(row[0] for row in ranking(ui)) == contended, ranking(ui)
             ui.show("locks")
-            for selector, locks in (("#contention-table", contended), ("#chart-legend", contended), ("#contention-elections", elections)):
-                wait_until_equal(locks, lambda selector=selector: links(selector))
+            for selector in ("#contention-table", "#chart-legend"):
+                wait_until_equal(contended, lambda selector=selector: links(selector))
             wait_until_equal(3, lambda: ui.text("#held-table").count("1 on standby"))
 
 
@@ -159,12 +154,10 @@ def redis_key_is_not_an_election(env):
     key = RedisLock(incident.a, "invoices", owner="printer").take()
     [holder] = incident.a.read("/v1/locks/invoices")["holders"]
     assert holder["value"] and holder["app"]["service"] == "printer", holder
-    # The page reads the locks in the order of their waiting times, so it knows the key before the election.
-    claims = [key, incident.queue(holder["app"], "invoices"),
-              incident.claim(holder["app"], "invoices-primary", value="a").take(), incident.queue(holder["app"], "invoices-primary")]
+    claims = [key, incident.queue(holder["app"], "invoices")]
     with open_page(env.browser, incident.a, "#prefix=invoices") as ui:
-        wait_until_equal(["invoices-primary"], ui.page.locator("#wait-graph-elections a").all_text_contents)
         wait_until_equal([["printer", "invoices"]], lambda: [row[::2] for row in ranking(ui)])
+        assert "invoices" not in ui.page.locator("#wait-graph-elections a").all_text_contents()
     for it in reversed(claims):
         it.release()
 

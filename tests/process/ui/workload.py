@@ -23,8 +23,8 @@ claim_numbers = itertools.count(1)  # never starts again, because a claim id can
 WORKERS_PER_LOCK = {"orders/17": 6, "stock/3": 4, "mail/outbox": 2, "jobs/hourly": 2}
 
 
-def claim(sidecar, claim_id, expected_statuses, **body):
-    status, response = sidecar.call("PUT", f"/v1/claims/{claim_id}", {"ttl_ms": TTL_MS, **body})
+def claim(sidecar, claim_id, expected_statuses, headers=(), **body):
+    status, response = sidecar.call("PUT", f"/v1/claims/{claim_id}", {"ttl_ms": TTL_MS, **body}, headers)
     assert status in expected_statuses, f"claim {claim_id}: {status} {response}"
     return response
 

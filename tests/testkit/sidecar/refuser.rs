@@ -218,6 +218,7 @@ impl Sidecar for Refuser {
             mode: self.mode_view(),
             granted: 0,
             queued: 0,
+            standbys: 0,
             operations_in_flight: 0,
             frames_sent: 0,
             granted_locally: 0,

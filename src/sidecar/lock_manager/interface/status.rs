@@ -73,6 +73,7 @@ impl LockManager {
             mode: self.mode_view(now),
             granted: self.claims.granted_count(),
             queued: self.claims.queued_count(),
+            standbys: self.claims.standby_count(),
             operations_in_flight: self.session.operations().unanswered_count() as u64
                 + self.pending_give_backs(),
             frames_sent: self.frames_sent,

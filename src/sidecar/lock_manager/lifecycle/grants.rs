@@ -38,7 +38,7 @@ impl Step<'_> {
         let Some(claim) = self.claims.get(key) else {
             return;
         };
-        if is_first {
+        if is_first && !claim.request.is_candidate() {
             let lock = &claim.request.locks[0].name;
             self.telemetry
                 .record(|| TelemetryEvent::ClaimQueued(lock.clone()));

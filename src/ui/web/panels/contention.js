@@ -3,11 +3,10 @@
 import { get } from '../api.js';
 import { ContentionHistory, SPAN_MAX_MS } from '../contention-history.js';
 import { byId, el, setText, updateChildren } from '../dom.js';
-import { hasOnlyStandbys } from '../elections.js';
 import { durationElement, formatDuration, formatInteger, integerElement, pluralize, triesText } from '../format.js';
 import { drawLineChart } from '../line-chart.js';
 import { timeOfOverview } from '../overview-stream.js';
-import { lockLink, showLockList } from '../selected-lock.js';
+import { lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
 import { loadPastContention } from '../timeline/past-contention.js';
 import { isInCurrentView } from '../views.js';
@@ -16,9 +15,8 @@ import { createStatusLine } from './status-line.js';
 const COLORS = 6; // as many as style.css defines, and as many lines as the chart has at most
 /** An overview contains the last minute. Longer windows are requested from the API, at most this often. */
 const REQUEST_INTERVAL_MS = 5_000;
-/** The locks in an overview and in the table, and the most that the API lists. */
+/** The locks in an overview and in the table. */
 const LOCKS_SHOWN = 20;
-const LOCKS_REQUESTED = 100;
 
 export function createContentionPanel() {
   const statusLine = createStatusLine('contention');
@@ -27,34 +25,27 @@ export function createContentionPanel() {
   const table = createContentionTable();
   byId('contention-table').append(table.element);
   let lastMinute;
-  let longList = []; // of the last minute, while the overview is crowded
   let now = 0;
   let revision; // of a replay
   let pastDueAt = 0; // when to load the time before the first overview
   let requestedAt = -Infinity;
 
   const showTable = ({ items, total }) => {
-    const { contended = [], elections = [] } = Object.groupBy(items, ({ lock }) => (hasOnlyStandbys(lock) ? 'elections' : 'contended'));
-    table.update(contended.slice(0, LOCKS_SHOWN));
-    showLockList(byId('contention-elections'), elections);
-    const rest = Object.entries(total).map(([name, all]) => [name, Math.max(0, elections.reduce((left, item) => left - item[name], all))]);
-    setText(byId('contention-total'), totalText(Object.fromEntries(rest)));
+    table.update(items);
+    setText(byId('contention-total'), totalText(total));
   };
   const requestWindow = async () => {
     const selected = byId('contention-window').value;
     requestedAt = performance.now();
     try {
-      const contention = await get(`/v1/contention?window=${selected}&scope=cluster&limit=${LOCKS_REQUESTED}`);
-      longList = selected === '1m' ? contention.items : [];
+      const contention = await get(`/v1/contention?window=${selected}&scope=cluster&limit=${LOCKS_SHOWN}`);
       if (selected === byId('contention-window').value) showTable(contention);
     } catch (error) {
       statusLine.showError(error);
     }
   };
   const updateTable = () => {
-    // Standbys wait longest, so elections can push contended locks out of the overview.
-    const isCrowded = lastMinute?.items.length >= LOCKS_SHOWN && lastMinute.items.some(({ lock }) => hasOnlyStandbys(lock));
-    if (byId('contention-window').value === '1m' && !isCrowded) {
+    if (byId('contention-window').value === '1m') {
       if (lastMinute) showTable(lastMinute);
     } else if (performance.now() - requestedAt > REQUEST_INTERVAL_MS) {
       requestWindow();
@@ -93,8 +84,7 @@ export function createContentionPanel() {
       statusLine.update(contention);
       if (contention !== undefined) {
         lastMinute = contention;
-        if (performance.now() - requestedAt > 2 * REQUEST_INTERVAL_MS) longList = [];
-        history.add(now, [...longList, ...contention.items]);
+        history.add(now, contention.items);
       }
       if (!isInCurrentView('contention')) return;
       if (contention !== undefined && performance.now() >= pastDueAt) loadPast(mode !== undefined);

@@ -1,9 +1,8 @@
 // The locks that are held now. The server searches and sorts them, so the page never has more than the rows that it shows.
 
 import { get } from '../api.js';
-import { nameElement, processText, traceElement } from '../claim-names.js';
+import { isCandidate, nameElement, processText, traceElement } from '../claim-names.js';
 import { el, setText } from '../dom.js';
-import { hasOnlyStandbys } from '../elections.js';
 import { durationElement, formatInteger, integerElement, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
 import { fromInert } from '../inert-text.js';
@@ -14,7 +13,8 @@ import { createStatusLine } from './status-line.js';
 
 /**
  * @typedef {{name: string, mode: string, holder: import('../claim-names.js').Claim, holder_count: number, held_ms?: number,
- *   waiters: number, delegated: boolean}} HeldLock
+ *   waiters: number, delegated: boolean, hasOnlyStandbys?: boolean}} HeldLock
+ * @typedef {{lock: string, waiter: import('../claim-names.js').Claim}} Wait
  * @typedef {{items: HeldLock[], total: number, truncated: boolean}} HeldLocks
  */
 
@@ -44,6 +44,8 @@ export class HeldLocksPanel {
   #table = createTable('Held locks', COLUMNS, (/** @type {HeldLock} */ { name }) => name);
   /** @type {HeldLock[]} */
   #items = [];
+  /** @type {Wait[]} */
+  #waits = [];
   #sort = 'age';
   #isDescending = true;
   #isInView = false;
@@ -70,8 +72,10 @@ export class HeldLocksPanel {
     this.#load();
   }
 
-  /** @param {{replay?: {current: {revision: number}}}} overview */
-  update({ replay }) {
+  /** @param {{replay?: {current: {revision: number}}, waits?: {edges: Wait[]}}} overview */
+  update({ replay, waits }) {
+    this.#waits = waits?.edges ?? this.#waits;
+    if (this.#isInView) this.#showRows();
     const hasMoved = replay?.current.revision !== this.#revision;
     this.#revision = replay?.current.revision;
     if (hasMoved) this.#dueAt = 0;
@@ -79,8 +83,13 @@ export class HeldLocksPanel {
   }
 
   redraw() {
-    this.#table.update(this.#items);
+    this.#showRows();
     if (performance.now() >= this.#dueAt) this.#load();
+  }
+
+  #showRows() {
+    const waits = Map.groupBy(this.#waits, ({ lock }) => lock);
+    this.#table.update(this.#items.map((lock) => ({ ...lock, hasOnlyStandbys: waits.get(lock.name)?.every(({ waiter }) => isCandidate(waiter)) })));
   }
 
   /** @param {string} sort */
@@ -117,7 +126,7 @@ export class HeldLocksPanel {
     const { items, total, truncated } = locks;
     this.#statusLine.update(locks, truncated ? 'This list is incomplete: there are too many locks to read all of them.' : '');
     this.#items = items;
-    this.#table.update(items);
+    this.#showRows();
     this.#table.showOrder(this.#sort, this.#isDescending);
     const isSearch = part('search').value !== '';
     const shown = items.length < total ? `${formatInteger(items.length)} of ` : '';
@@ -134,7 +143,7 @@ function holderElement({ holder, holder_count: count, delegated }) {
 }
 
 /** @param {HeldLock} lock */
-function waitersElement({ name, waiters }) {
-  if (waiters > 0 && hasOnlyStandbys(name)) return el('span', { class: 'muted' }, integerElement(waiters), ' on standby');
+function waitersElement({ waiters, hasOnlyStandbys }) {
+  if (waiters > 0 && hasOnlyStandbys) return el('span', { class: 'muted' }, integerElement(waiters), ' on standby');
   return el('span', { class: waiters > 0 ? 'count' : 'muted' }, integerElement(waiters));
 }

@@ -1,9 +1,8 @@
 // The selected lock: who holds it, who waits and why, and what happened before.
 
 import { get, lockPath } from '../api.js';
-import { claimName, nameElement, processText, traceElement, withoutIds } from '../claim-names.js';
+import { claimName, isCandidate, nameElement, processText, traceElement, withoutIds } from '../claim-names.js';
 import { byId, el, setText } from '../dom.js';
-import { standsBy } from '../elections.js';
 import { durationElement, formatTime, integerElement, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
 import { readLockHistory } from '../lock-history.js';
@@ -89,7 +88,7 @@ export function createLockPanel() {
 }
 
 function showState(explanation, tables) {
-  const { name, state = '', why = '', holders = [], queue = [], queue_length: length = 0, history = [] } = explanation ?? {};
+  const { state = '', why = '', holders = [], queue = [], queue_length: length = 0, history = [] } = explanation ?? {};
   const claims = [...holders.map((holder) => holder.user ?? holder), ...queue, ...history];
   byId('lock').querySelector('.body').hidden = explanation === undefined;
   setText(byId('lock-state'), state);
@@ -98,7 +97,7 @@ function showState(explanation, tables) {
   const summary = why.replace(/^free, without history/, 'free');
   setText(byId('lock-summary'), withoutIds(summary, claims));
   tables.holders.update(holders);
-  tables.queue.update(queue.map((waiter) => ({ ...waiter, why: (standsBy(name, waiter) ? 'standby: ' : '') + withoutIds(waiter.why, claims) })));
+  tables.queue.update(queue.map((waiter) => ({ ...waiter, why: (isCandidate(waiter) ? 'standby: ' : '') + withoutIds(waiter.why, claims) })));
   const shown = length > queue.length ? `, first ${queue.length} shown` : '';
   setText(byId('lock-queue-length'), `(${pluralize(length, 'claim')}${shown})`);
 }

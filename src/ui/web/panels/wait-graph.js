@@ -1,8 +1,7 @@
 // The wait-for graph: which claim waits for which lock, and which claim holds it.
 
-import { claimName, nameElement, partyName, processText } from '../claim-names.js';
+import { claimName, isCandidate, nameElement, partyName, processText } from '../claim-names.js';
 import { byId, setText } from '../dom.js';
-import { standsBy } from '../elections.js';
 import { pluralize, shorten } from '../format.js';
 import { drawGraph } from '../graph.js';
 import { identityElement, splitIdentity } from '../identity.js';
@@ -18,7 +17,7 @@ export function createWaitGraphPanel() {
   byId('wait-graph-table').append(table.element);
   return {
     update({ waits }) {
-      const { blocked = [], standbys = [] } = Object.groupBy(waits?.edges ?? [], ({ lock, waiter }) => (standsBy(lock, waiter) ? 'standbys' : 'blocked'));
+      const { blocked = [], standbys = [] } = Object.groupBy(waits?.edges ?? [], ({ waiter }) => (isCandidate(waiter) ? 'standbys' : 'blocked'));
       const { nodes, edges, complete } = buildGraph(blocked);
       statusLine.update(waits, hintFor(waits, complete));
       if (waits === undefined) return;

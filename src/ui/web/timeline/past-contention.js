@@ -2,7 +2,7 @@
 
 import { HistoryFeed } from './feed.js';
 import { groupByLock } from './lanes.js';
-import { buildSpans } from './spans.js';
+import { buildSpans, isStandby } from './spans.js';
 
 /**
  * @typedef {import('./spans.js').Span} Span
@@ -36,6 +36,7 @@ export async function loadPastContention({ from, to }, isSidecar, current) {
   const series = contended.slice(0, LOCKS_MAX).map(({ lock, lanes }) => {
     const longest = current.find((item) => item.lock === lock)?.wait_max_ms ?? 0;
     const dated = lanes.flatMap((lane) => lane.spans)
+      .filter((span) => !isStandby(span))
       .map((span) => (span.start === -Infinity ? { ...span, start: Math.min(first, to - longest) } : span));
     return times.map((at) => contentionAt(at, lock, dated));
   });

@@ -1,6 +1,6 @@
 // Turns history records into spans: the times for which a claim waited for a lock, or held it.
 
-import { standsBy } from '../elections.js';
+import { isCandidate } from '../claim-names.js';
 
 /**
  * @typedef {import('./feed.js').HistoryItem} HistoryItem
@@ -43,7 +43,7 @@ const MARK_OF_CAUSE = {
 export const isBlocked = ({ kind }) => kind === 'wait' || kind === 'tries';
 
 /** @param {Span} span */
-export const isStandby = (span) => isBlocked(span) && standsBy(span.lock, span.claim);
+export const isStandby = (span) => isBlocked(span) && isCandidate(span.claim);
 
 /** @param {Span} span */
 export const markOf = ({ kind, cause }) => cause && (MARK_OF_CAUSE[cause] ?? (kind === 'wait' ? 'timeout' : undefined));

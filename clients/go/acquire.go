@@ -158,6 +158,9 @@ func (a *acquisition) send(ctx context.Context, c *claim) (granted claimState, s
 		return granted, notSent, err
 	}
 	copyTraceContext(put.Header, a.trace)
+	if a.request.Candidate {
+		put.Header.Set("Prefer", "candidate")
+	}
 	granted.sent = time.Now()
 	status, err = a.keeper.sidecar.exchange(put, &granted)
 	return granted, status, err

@@ -59,6 +59,7 @@ func (e *Election) CampaignWith(ctx context.Context, options CampaignOptions) (*
 		Owner:        options.Owner,
 		Metadata:     options.Metadata,
 		AsyncRelease: options.AsyncRelease,
+		Candidate:    true,
 	}))
 }
 

@@ -56,6 +56,9 @@ type Request struct {
 	// afterwards, and the release reports only a loss that the sidecar knows of. The release of a durable lock always waits.
 	AsyncRelease bool `json:"-"`
 
+	// Candidate marks a claim in a leader election, whose wait does not count as contention. Campaign sets it.
+	Candidate bool `json:"-"`
+
 	// Fields has further fields, by their names in the API. A typed field that is set takes precedence.
 	//
 	// Deprecated: Use the typed fields.

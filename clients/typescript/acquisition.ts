@@ -20,7 +20,7 @@ export class Acquisition {
   readonly #keeper: Keeper;
   readonly #fields: Record<string, unknown>;
   readonly #asyncRelease: boolean;
-  readonly #headers = traceHeaders();
+  readonly #headers: Record<string, string> | undefined;
   readonly #waitUntil: number;
   readonly #outage = new Outage();
   #signal: AbortSignal | undefined;
@@ -34,6 +34,7 @@ export class Acquisition {
   constructor(keeper: Keeper, fields: Record<string, unknown>, options: LockOptions) {
     this.#keeper = keeper;
     this.#fields = fields;
+    this.#headers = options.candidate ? { ...traceHeaders(), prefer: "candidate" } : traceHeaders();
     this.#signal = options.signal;
     this.#asyncRelease = Boolean(options.asyncRelease);
     this.#claim = new Claim(newId(), Boolean(fields.durable));

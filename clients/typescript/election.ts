@@ -111,7 +111,7 @@ export class Election {
     };
     this.#candidacy = candidacy;
     try {
-      const stated = { ...options, waitMs: options.waitMs ?? Infinity, value };
+      const stated = { ...options, waitMs: options.waitMs ?? Infinity, value, candidate: true };
       return await withLinkedAbort(candidacy.withdrawal, options.signal, (signal) => form({ ...stated, signal }, elected));
     } finally {
       decide();

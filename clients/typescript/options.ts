@@ -52,6 +52,8 @@ export interface LockOptions extends Omit<LockSpec, "name"> {
    * only a loss that the sidecar knows of. The release of a durable lock always waits.
    */
   asyncRelease?: boolean;
+  /** The claim is for a leader election, so its wait does not count as contention. `campaign` and `lead` set it. */
+  candidate?: boolean;
   /** Further fields of the API, by their names there. */
   [field: string]: unknown;
 }
@@ -79,7 +81,7 @@ export function fieldsOf(locks: Locks, options: LockOptions): Record<string, unk
   checkOptions(options);
   if (typeof locks !== "string" && !Array.isArray(locks)) throw new TypeError(`locks must be a name or an array, not ${inspect(locks)}`);
   const { waitMs, ttlMs, minHoldMs, maxHoldMs, ...rest } = options;
-  const fields: Record<string, unknown> = { ...rest, signal: undefined, reentrant: undefined, asyncRelease: undefined };
+  const fields: Record<string, unknown> = { ...rest, signal: undefined, reentrant: undefined, asyncRelease: undefined, candidate: undefined };
   if (typeof locks === "string") fields.lock = locks;
   else fields.locks = locks.map((lock) => (typeof lock === "string" ? { name: lock } : lock));
   fields.wait_ms = waitMs === Infinity ? waitMs : (milliseconds("waitMs", waitMs) ?? rest.wait_ms);

@@ -42,7 +42,7 @@ func beginTerm(ctx context.Context, client *sidelock.Client, name string, record
 		return nil, err
 	}
 	ctx = context.WithoutCancel(ctx) // the elector ends it once it leads
-	t, request := &term{duration: leaseOf(record)}, sidelock.Request{Lock: name, Value: string(value)}
+	t, request := &term{duration: leaseOf(record)}, sidelock.Request{Lock: name, Value: string(value), Candidate: true}
 	if hearsOfLoss {
 		t.lock, err = client.Lock(ctx, request)
 		t.release = t.lock.Release

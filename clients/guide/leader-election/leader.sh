@@ -9,7 +9,7 @@ work() { # one step per second; send the token with every write
 
 while true; do
     exec 3< <(exec curl -sSN "$url/v1/claims" -H 'accept: text/event-stream' -H 'content-type: application/json' \
-        -d "{\"lock\": \"leader/scheduler\", \"wait_ms\": 3600000, \"value\": \"$address\"}")
+        -H 'prefer: candidate' -d "{\"lock\": \"leader/scheduler\", \"wait_ms\": 3600000, \"value\": \"$address\"}")
     stream=$! worker='' event=''
     while IFS= read -r -t 4 line <&3; do # also ends after 4 s of silence, and with the stream
         case $line in

@@ -22,6 +22,7 @@ class _Candidacy(Generic[L]):
     """One campaign, and the lead that follows it."""
 
     def __init__(self, lock: L) -> None:
+        lock._request = lock._request._replace(candidate=True)
         self.lock, self._wait = lock, Wait(lock._io)
 
     def is_active(self) -> bool:

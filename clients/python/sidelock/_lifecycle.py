@@ -40,6 +40,7 @@ class Request(NamedTuple):
     holder_info: bool = False
     async_release: bool = False
     namer: Namer | None = None
+    candidate: bool = False  # in an election
 
     def for_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> "Request":
         """The request for one call of a decorated function."""
@@ -210,7 +211,8 @@ class BaseLock:
             body["implicit_owner"] = self._block.owner
         if self._request.holder_info:
             body.setdefault("app", holder_info(actor))
-        self._acquisition = Acquisition(self._link, io, body, trace_headers())
+        headers = trace_headers() + ("Prefer: candidate\r\n" if self._request.candidate else "")
+        self._acquisition = Acquisition(self._link, io, body, headers)
         await self._acquisition.run()
         self._acquisition.claim.async_release = self._request.async_release
         return self._acquisition.claim

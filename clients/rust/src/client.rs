@@ -134,7 +134,8 @@ impl Client {
         let mut context = HashMap::new();
         (self.trace_context)(&mut context);
         let line = |name: &str| header_line(name, context.get(name).map_or("", String::as_str));
-        let headers = line("traceparent") + &line("tracestate");
+        let preference = if request.is_candidate { "Prefer: candidate\r\n" } else { "" };
+        let headers = line("traceparent") + &line("tracestate") + preference;
         Ok(Acquisition::new(self.session()?, request, headers))
     }
 

@@ -80,7 +80,7 @@ impl Election {
             return Err(LockError::new("invalid-request", detail, false));
         }
         let is_async_release = request.is_async_release;
-        let acquisition = self.client.acquisition(request, call_site)?;
+        let acquisition = self.client.acquisition(Request { is_candidate: true, ..request }, call_site)?;
         let (session, hold) = acquisition.claim();
         {
             let mut terms = locked(&self.terms);

@@ -25,11 +25,12 @@ pub struct Request {
     pub(crate) body: Map<String, Value>,
     pub(crate) is_reentrant: bool,
     pub(crate) is_async_release: bool,
+    pub(crate) is_candidate: bool,
 }
 
 impl Request {
     pub(crate) fn empty() -> Self {
-        Self { body: Map::new(), is_reentrant: false, is_async_release: false }
+        Self { body: Map::new(), is_reentrant: false, is_async_release: false, is_candidate: false }
     }
 
     /// One lock.

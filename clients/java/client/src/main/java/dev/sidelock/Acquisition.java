@@ -23,7 +23,7 @@ final class Acquisition {
     private final Request request;
     /** The fields that the client adds about the caller. */
     private final Map<String, Object> origin;
-    private final String traceHeaders;
+    private final String headers;
     /** Null unless the claim is re-entrant. */
     private final KeptClaim.ReentryKey reentry;
     /** The thread that gets the lock; null if a future gets it. */
@@ -44,12 +44,12 @@ final class Acquisition {
     /** Whether the sidecar may have the claim, now and before the last attempt. */
     private boolean mayExist, existedBefore;
 
-    Acquisition(Keeper keeper, Request request, Map<String, Object> origin, String traceHeaders, KeptClaim.ReentryKey reentry,
+    Acquisition(Keeper keeper, Request request, Map<String, Object> origin, String headers, KeptClaim.ReentryKey reentry,
                 Thread owner) {
         this.keeper = keeper;
         this.request = request;
         this.origin = origin;
-        this.traceHeaders = traceHeaders;
+        this.headers = headers;
         this.reentry = reentry;
         this.owner = owner;
         waitMs = request.waitMs();
@@ -112,7 +112,7 @@ final class Acquisition {
             stream = opening;
             var path = Sidecar.claimPath(claim.id) + (stream.isOld() ? "" : "?client=" + stream.clientId);
             sent = System.nanoTime();
-            exchange = keeper.sidecar.transport.send("PUT", path, traceHeaders, body(), nanosLeft());
+            exchange = keeper.sidecar.transport.send("PUT", path, headers, body(), nanosLeft());
             existedBefore = mayExist;
             mayExist = true; // stays so after an interrupt
             if (testEnd.isDone()) hangUp();

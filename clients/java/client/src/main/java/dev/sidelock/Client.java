@@ -136,7 +136,7 @@ public final class Client implements AutoCloseable {
             var lock = KeptClaim.reenter(reentry);
             if (lock != null) return lock;
         }
-        return acquisition(request, implicitOwner, reentry, Thread.currentThread()).run();
+        return acquisition(request, implicitOwner, reentry, Thread.currentThread(), "").run();
     }
 
     /**
@@ -182,15 +182,19 @@ public final class Client implements AutoCloseable {
     }
 
     PendingLock pendingLock(Request request, Thread owner) {
-        return new PendingLock(acquisition(request, null, null, owner), keeper().workers);
+        return new PendingLock(acquisition(request, null, null, owner, ""), keeper().workers);
+    }
+
+    PendingLock pendingCampaign(Request request, Thread owner) {
+        return new PendingLock(acquisition(request, null, null, owner, "Prefer: candidate\r\n"), keeper().workers);
     }
 
     /** Call it on the app's thread, which has the call site and the trace. */
-    private Acquisition acquisition(Request request, String implicitOwner, KeptClaim.ReentryKey reentry, Thread owner) {
+    private Acquisition acquisition(Request request, String implicitOwner, KeptClaim.ReentryKey reentry, Thread owner, String headers) {
         var origin = new HashMap<String, Object>();
         if (implicitOwner != null) origin.put("implicit_owner", implicitOwner);
         if (sendsHolderInfo) origin.put("app", Caller.describe());
-        return new Acquisition(keeper(), request, origin, TraceContext.headers(injectTrace), reentry, owner);
+        return new Acquisition(keeper(), request, origin, headers + TraceContext.headers(injectTrace), reentry, owner);
     }
 
     /**

@@ -62,7 +62,7 @@ public final class Election {
         var request = options.apply(Request.of(name).value(value).waitForever());
         if (!request.isExclusiveOn(name) || request.isDurable() || request.isReentrant())
             throw LockException.invalid("a campaign claims the lock of its election exclusively, and is neither durable nor re-entrant");
-        return client.pendingLock(request, owner);
+        return client.pendingCampaign(request, owner);
     }
 
     private void begin(PendingLock next) {

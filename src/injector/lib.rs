@@ -7,6 +7,7 @@ pub mod decision;
 pub mod istio_template;
 pub mod kubernetes_version;
 mod mesh;
+mod node_selection;
 mod pod;
 mod pod_changes;
 pub mod quantity;

@@ -10,6 +10,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+use super::node_selection::{Affinity, is_windows_label};
 use super::quantity::Quantity;
 
 #[derive(Debug, Deserialize)]
@@ -55,6 +56,7 @@ pub(super) struct PodSpec<'a> {
     os: Option<Named<'a>>,
     #[serde(borrow)]
     node_selector: Option<BTreeMap<&'a str, &'a str>>,
+    affinity: Option<Affinity>,
     security_context: Option<SecurityContext>,
     resources: Option<Resources>,
 }
@@ -147,11 +149,13 @@ impl<'a> Pod<'a> {
         self.spec.host_network == Some(true)
     }
 
+    /// Whether the pod can run only on Windows machines.
     pub(super) fn is_windows(&self) -> bool {
-        let selector = self.spec.node_selector.as_ref();
-        let selected_os = selector.and_then(|labels| labels.get("kubernetes.io/os").copied());
-        let os = self.spec.os.as_ref().map(|os| os.name);
-        [os, selected_os].contains(&Some("windows"))
+        let mut labels = self.spec.node_selector.iter().flatten();
+        let affinity = self.spec.affinity.as_ref();
+        self.spec.os.as_ref().is_some_and(|os| os.name == "windows")
+            || labels.any(|(key, value)| is_windows_label(key, value))
+            || affinity.is_some_and(Affinity::requires_windows)
     }
 
     /// Whether containers run as root unless they specify another user.

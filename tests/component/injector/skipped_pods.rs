@@ -183,3 +183,65 @@ fn copies_of_static_pods_stay_unchanged() {
     let mirror = annotated_pod("kubernetes.io/config.mirror", "abc");
     assert_eq!(outcome(&mirror, "shop"), InjectionOutcome::NotApplicable);
 }
+
+const OS: &str = "kubernetes.io/os";
+const BETA_OS: &str = "beta.kubernetes.io/os";
+const WINDOWS_BUILD: &str = "node.kubernetes.io/windows-build";
+
+fn pod_with(field: &str, value: Value) -> Value {
+    let mut pod = pod(Some("true"));
+    pod["spec"][field] = value;
+    pod
+}
+
+fn pod_that_requires_one_of(terms: &[Value]) -> Value {
+    let required = json!({"nodeSelectorTerms": terms});
+    let affinity = json!({"requiredDuringSchedulingIgnoredDuringExecution": required});
+    pod_with("affinity", json!({"nodeAffinity": affinity}))
+}
+
+fn term(key: &str, operator: &str, values: &[&str]) -> Value {
+    json!({"matchExpressions": [
+        {"key": "disk", "operator": "Exists"},
+        {"key": key, "operator": operator, "values": values},
+    ]})
+}
+
+#[test]
+fn a_pod_that_can_run_only_on_windows_stays_unchanged() {
+    for pod in [
+        pod_with("nodeSelector", json!({BETA_OS: "windows"})),
+        pod_with("nodeSelector", json!({WINDOWS_BUILD: "10.0.20348"})),
+        pod_that_requires_one_of(&[term(OS, "In", &["windows"])]),
+        pod_that_requires_one_of(&[term(OS, "NotIn", &["linux"])]),
+        pod_that_requires_one_of(&[term(WINDOWS_BUILD, "Exists", &[])]),
+        pod_that_requires_one_of(&[
+            term(BETA_OS, "In", &["windows"]),
+            term(WINDOWS_BUILD, "In", &["10.0.20348"]),
+        ]),
+    ] {
+        assert_skipped(&pod, &settings(), "Windows");
+    }
+}
+
+#[test]
+fn a_pod_that_can_run_on_linux_gets_a_sidecar() {
+    let windows = term(OS, "In", &["windows"]);
+    let preferred = json!([{"weight": 1, "preference": windows}]);
+    let preferred = json!({"preferredDuringSchedulingIgnoredDuringExecution": preferred});
+    let name = json!({"key": "metadata.name", "operator": "In", "values": ["a"]});
+    for pod in [
+        pod_with("nodeSelector", json!({OS: "linux", "team": "windows"})),
+        pod_with("affinity", json!({"nodeAffinity": preferred})),
+        pod_with("affinity", json!({"nodeAffinity": null})),
+        pod_that_requires_one_of(&[]),
+        pod_that_requires_one_of(&[term(OS, "In", &["windows", "linux"])]),
+        pod_that_requires_one_of(&[term(OS, "NotIn", &["windows"])]),
+        pod_that_requires_one_of(&[term(OS, "Exists", &[])]),
+        pod_that_requires_one_of(&[term(WINDOWS_BUILD, "DoesNotExist", &[])]),
+        pod_that_requires_one_of(&[term(WINDOWS_BUILD, "NotIn", &["10.0.17763"])]),
+        pod_that_requires_one_of(&[windows, json!({"matchFields": [name]})]),
+    ] {
+        assert_eq!(outcome(&pod, "shop"), InjectionOutcome::Injected, "{pod}");
+    }
+}

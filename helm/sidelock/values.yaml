@@ -8,7 +8,7 @@ nameOverride: ""
 fullnameOverride: ""
 # -- DNS domain of the Kubernetes cluster, used in the nodes' names and certificates
 clusterDomain: cluster.local
-# -- Labels added to all objects
+# -- Labels added to all objects. They cannot replace `app.kubernetes.io/name`, `instance` and `component`, which select the pods
 labels: {}
 
 image:
@@ -20,7 +20,7 @@ image:
   digest: ""
   # -- Image pull policy
   pullPolicy: IfNotPresent
-  # -- Names of image pull secrets. Pods with a sidecar get them too, and look for them in their own namespace
+  # -- Image pull secrets, each as a name or as `{name: NAME}`. Pods with a sidecar get them too, and look for them in their own namespace
   pullSecrets: []
 
 security:
@@ -60,13 +60,15 @@ core:
     deleteRemoved: true
   # -- Run nodes on different machines: preferred, required or none
   antiAffinity: preferred
-  # -- How nodes are spread over zones. Each entry has topologyKey, maxSkew and whenUnsatisfiable
+  # -- Topology spread constraints of the pods. An entry without `labelSelector` counts the nodes
   topologySpread:
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1
       whenUnsatisfiable: ScheduleAnyway
   # -- Node selector of the pods
   nodeSelector: {}
+  # -- Affinity of the pods, in addition to `antiAffinity`
+  affinity: {}
   # -- Tolerations of the pods
   tolerations: []
   # -- Priority class of the pods
@@ -75,7 +77,7 @@ core:
   podAnnotations: {}
   # -- Labels of the pods
   podLabels: {}
-  # -- Additional environment variables, as entries of name and value
+  # -- Additional environment variables, as in a container's `env`
   env: []
   # -- Time for a node to hand over the leadership, close its connections and stop
   terminationGracePeriodSeconds: 60
@@ -193,6 +195,8 @@ injector:
   antiAffinity: preferred
   # -- Node selector of the pods
   nodeSelector: {}
+  # -- Affinity of the pods, in addition to `antiAffinity`
+  affinity: {}
   # -- Tolerations of the pods
   tolerations: []
   # -- Priority class of the pods
@@ -224,6 +228,8 @@ keeper:
       memory: 128Mi
   # -- Node selector of the pod
   nodeSelector: {}
+  # -- Affinity of the pod
+  affinity: {}
   # -- Tolerations of the pod
   tolerations: []
   # -- Priority class of the pod
@@ -351,3 +357,9 @@ tests:
   enabled: true
   # -- Resources of each of the test pod's two containers. Default: requests of 10m and 16Mi, and a limit of 64Mi
   resources: {}
+  # -- Node selector of the pod
+  nodeSelector: {}
+  # -- Affinity of the pod
+  affinity: {}
+  # -- Tolerations of the pod
+  tolerations: []

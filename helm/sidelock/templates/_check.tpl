@@ -1,5 +1,8 @@
 {{/* Refuses combinations of values that the schema cannot detect. Included by core/statefulset.yaml. */}}
 {{- define "sidelock.check" -}}
+{{- if not (include "sidelock.notFalse" .Values.enabled) -}}
+{{- fail (printf "enabled=false needs a parent chart whose dependency has `condition: %s.enabled`" .Chart.Name) -}}
+{{- end -}}
 {{- if and (gt (int .Values.core.replicas) 1) (not .Values.core.persistence.enabled) -}}
 {{- fail "core.persistence.enabled must be true with more than one node: a node that restarts without its data has to be replaced by hand" -}}
 {{- end -}}

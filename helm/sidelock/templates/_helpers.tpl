@@ -1,6 +1,9 @@
 {{/* Names, labels and other parts that several objects share. */}}
 
-{{/* At most 40 characters: objects and pods add suffixes, and Kubernetes allows 63. */}}
+{{/*
+At most 40 characters: objects and pods add suffixes, and Kubernetes allows 63. In a parent chart, .Chart.Name is the alias, which may
+have capitals and underscores.
+*/}}
 {{- define "sidelock.fullname" -}}
 {{- if .Values.fullnameOverride -}}
 {{- .Values.fullnameOverride -}}
@@ -9,7 +12,7 @@
 {{- if contains $name .Release.Name -}}
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
 {{- else -}}
-{{- printf "%s-%s" .Release.Name $name | trunc 40 | trimSuffix "-" -}}
+{{- printf "%s-%s" .Release.Name $name | lower | replace "_" "-" | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -41,15 +44,18 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
 app.kubernetes.io/component: {{ .component }}
 {{- end -}}
 
+{{/*
+Labels of objects: dict "root" $ "component" "core". The optional "more" overrides all others, because a tool such as Prometheus
+selects the object by them.
+*/}}
 {{- define "sidelock.labels" -}}
-{{ include "sidelock.selector" . }}
-app.kubernetes.io/part-of: sidelock
-app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .root.Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version | replace "+" "_" }}
-{{- with .root.Values.labels }}
-{{ toYaml . }}
-{{- end }}
+{{- $defaults := dict
+  "app.kubernetes.io/part-of" "sidelock"
+  "app.kubernetes.io/version" .root.Chart.AppVersion
+  "app.kubernetes.io/managed-by" .root.Release.Service
+  "helm.sh/chart" (printf "%s-%s" .root.Chart.Name .root.Chart.Version | replace "+" "_")
+-}}
+{{- mergeOverwrite $defaults (.root.Values.labels | default dict) (include "sidelock.selector" . | fromYaml) (.more | default dict) | toYaml -}}
 {{- end -}}
 
 {{/*
@@ -57,10 +63,9 @@ Labels of pods: dict "root" $ "component" "core" "more" .Values.core.podLabels. 
 The labels do not contain the version of the chart, so a new chart with the same image restarts no pod.
 */}}
 {{- define "sidelock.podLabels" -}}
-{{ include "sidelock.selector" . }}
-app.kubernetes.io/part-of: sidelock
-sidelock.dev/inject: "false"
-{{ mergeOverwrite (include "sidelock.meshLabels" . | fromJson) (.root.Values.labels | default dict) (.more | default dict) | toYaml }}
+{{- $defaults := set (include "sidelock.meshLabels" . | fromJson) "app.kubernetes.io/part-of" "sidelock" -}}
+{{- $fixed := set (include "sidelock.selector" . | fromYaml) "sidelock.dev/inject" "false" -}}
+{{- mergeOverwrite $defaults (.root.Values.labels | default dict) (.more | default dict) $fixed | toYaml -}}
 {{- end -}}
 
 {{/* dict "image" .Values.image "tag" "0.1.0" */}}
@@ -72,8 +77,17 @@ sidelock.dev/inject: "false"
 {{- end -}}
 {{- end -}}
 
+{{/* As a JSON array. */}}
+{{- define "sidelock.pullSecretNames" -}}
+{{- $names := list -}}
+{{- range .Values.image.pullSecrets -}}
+{{- if kindIs "string" . -}}{{- $names = append $names . -}}{{- else -}}{{- $names = append $names .name -}}{{- end -}}
+{{- end -}}
+{{- uniq $names | toJson -}}
+{{- end -}}
+
 {{- define "sidelock.pullSecrets" -}}
-{{- with .Values.image.pullSecrets -}}
+{{- with include "sidelock.pullSecretNames" . | fromJsonArray -}}
 imagePullSecrets:
 {{- range . }}
   - name: {{ . }}
@@ -102,44 +116,6 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
-{{- end -}}
-
-{{/* dict "root" $ "component" "core" "how" "preferred" */}}
-{{- define "sidelock.antiAffinity" -}}
-{{- if ne .how "none" -}}
-affinity:
-  podAntiAffinity:
-    {{- if eq .how "required" }}
-    requiredDuringSchedulingIgnoredDuringExecution:
-      - topologyKey: kubernetes.io/hostname
-        labelSelector:
-          matchLabels:
-            {{- include "sidelock.selector" . | nindent 12 }}
-    {{- else }}
-    preferredDuringSchedulingIgnoredDuringExecution:
-      - weight: 100
-        podAffinityTerm:
-          topologyKey: kubernetes.io/hostname
-          labelSelector:
-            matchLabels:
-              {{- include "sidelock.selector" . | nindent 14 }}
-    {{- end }}
-{{- end -}}
-{{- end -}}
-
-{{/* Node selector, tolerations and priority class, from the values of a component. */}}
-{{- define "sidelock.placement" -}}
-{{- with .nodeSelector }}
-nodeSelector:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with .tolerations }}
-tolerations:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with .priorityClassName }}
-priorityClassName: {{ . }}
-{{- end }}
 {{- end -}}
 
 {{/* The DNS name of a node: dict "root" $ "ordinal" 0. */}}

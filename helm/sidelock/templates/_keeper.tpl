@@ -91,9 +91,7 @@ spec:
   {{- . | nindent 2 }}
   {{- end }}
   {{- include "sidelock.podSecurity" $root | replace "OnRootMismatch" (empty .readsOthersFiles | ternary "OnRootMismatch" "Always") | nindent 2 }}
-  {{- with include "sidelock.placement" (hasKey . "placement" | ternary .placement $values) | trim }}
-  {{- . | nindent 2 }}
-  {{- end }}
+  {{- include "sidelock.placement" (dict "root" $root "component" .component "values" (.placement | default $values)) | nindent 2 }}
   containers:
     - name: keeper
       image: {{ include "sidelock.keeperImage" $root }}

@@ -24,7 +24,10 @@ ports:
   {{- end }}
 {{- end -}}
 
-{{/* The specification of the nodes' network policy. */}}
+{{/*
+The specification of the nodes' network policy. Pods outside of this release are selected with matchExpressions, because kustomize adds
+its common labels to each matchLabels, and those pods lack them.
+*/}}
 {{- define "sidelock.nodesPolicy" -}}
 {{- $grpc := include "sidelock.policyPorts" (dict "root" . "port" 5626) -}}
 {{- $http := include "sidelock.policyPorts" (dict "root" . "port" 5627) -}}
@@ -48,8 +51,8 @@ ingress:
   - from:
       - namespaceSelector: {}
         podSelector:
-          matchLabels:
-            sidelock.dev/inject: "true"
+          matchExpressions:
+            - {key: sidelock.dev/inject, operator: In, values: ["true"]}
       - namespaceSelector:
           matchLabels:
             sidelock.dev/inject: "true"
@@ -65,13 +68,11 @@ ingress:
   {{- if (.Values.fleet).name }}
   # From other Sidelock clusters, with which it shares locks: their nodes, and their jobs that join the fleet or set policies.
   - from:
-      {{- range list "core" "fleet" "policies" }}
       - namespaceSelector: {}
         podSelector:
-          matchLabels:
-            app.kubernetes.io/name: {{ default $.Chart.Name $.Values.nameOverride }}
-            app.kubernetes.io/component: {{ . }}
-      {{- end }}
+          matchExpressions:
+            - {key: app.kubernetes.io/name, operator: In, values: [{{ default .Chart.Name .Values.nameOverride | quote }}]}
+            - {key: app.kubernetes.io/component, operator: In, values: [core, fleet, policies]}
     {{- $http | nindent 4 }}
   {{- end }}
   # From the keeper, the jobs, and commands in a node's pod, which call the leader.

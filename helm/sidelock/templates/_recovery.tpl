@@ -27,9 +27,8 @@ template:
     {{- . | nindent 4 }}
     {{- end }}
     {{- include "sidelock.podSecurity" $root | nindent 4 }}
-    {{- with include "sidelock.placement" (pick $root.Values.core "nodeSelector" "tolerations") | trim }}
-    {{- . | nindent 4 }}
-    {{- end }}
+    {{- $machines := include "sidelock.nodeMachines" $root | fromJson }}
+    {{- include "sidelock.placement" (dict "root" $root "component" .component "values" $machines) | nindent 4 }}
     containers:
       - name: {{ .component }}
         image: {{ include "sidelock.image" (dict "image" $root.Values.image "tag" $root.Chart.AppVersion) }}

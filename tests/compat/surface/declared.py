@@ -31,6 +31,10 @@ def telemetry(tree):
         yield "attribute of spans and logs", name
 
 
+# The name at a chart value that accepts every map.
+ANY_CONTENT = "{...}"
+
+
 def chart_values(tree):
     root = json.loads((tree / "helm/sidelock/values.schema.json").read_text())
 
@@ -40,6 +44,8 @@ def chart_values(tree):
             yield from walk(root[section][name], path)
         for part in [*schema.get("allOf", []), *schema.get("anyOf", []), *schema.get("oneOf", [])]:
             yield from walk(part, path)
+        if schema.keys() - {"$comment"} == {"type"} and schema["type"] == "object":
+            yield path, ANY_CONTENT
         if "items" in schema:
             yield from walk(schema["items"], f"{path}[]")
         for value in schema.get("enum", []):

@@ -29,6 +29,16 @@ class RenderError(Exception):
     """Helm failed. The text is its error message."""
 
 
+class UniqueKeysLoader(LOADER):
+    """Refuses a repeated key, as kustomize does."""
+
+    def construct_mapping(self, node, deep=False):
+        mapping = super().construct_mapping(node, deep)
+        if len(mapping) != len(node.value):
+            raise RenderError(f"a key is repeated in {[key.value for key, _ in node.value]}")
+        return mapping
+
+
 class Helm:
     """A Helm with its own empty home directory."""
 
@@ -58,10 +68,10 @@ class Helm:
             arguments += ["--values", path]
         return arguments
 
-    def text(self, profile="default", values=None, release=RELEASE, namespace=NAMESPACE, more=(), environment=None):
+    def text(self, profile="default", values=None, release=RELEASE, namespace=NAMESPACE, more=(), environment=None, chart=CHART):
         """Renders the chart as text."""
         done = self.run(
-            "template", release, CHART, "--namespace", namespace, *self.arguments(profile, values), *more, environment=environment
+            "template", release, chart, "--namespace", namespace, *self.arguments(profile, values), *more, environment=environment
         )
         if done.returncode != 0:
             raise RenderError(done.stderr.strip())
@@ -72,7 +82,7 @@ class Helm:
         key = json.dumps([profile, values, where], sort_keys=True, default=str)
         if key not in self.kept:
             text = self.text(profile, values, more=("--kube-version", KUBE_VERSION), **where)
-            self.kept[key] = [document for document in yaml.load_all(text, LOADER) if document]
+            self.kept[key] = [document for document in yaml.load_all(text, UniqueKeysLoader) if document]
         return self.kept[key]
 
     def notes(self, profile="default", values=None):

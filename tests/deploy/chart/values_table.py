@@ -115,7 +115,8 @@ def check(world):
         ok(f"{path} has a description", has_comment, "add a comment that starts with `# -- `")
         ok(f"{path} is in the schema", in_schema(schema, path), "add it to values.schema.json")
     open_objects = list(closed(schema))
-    ok("every object of the schema refuses unknown keys", not open_objects, str(open_objects))
+    expected = ["values.definitions.kubernetesObject", "values.properties.global"]
+    ok("only Kubernetes' types and global values accept unknown keys", open_objects == expected, str(open_objects))
     for profile in ("dev", "ha", "openshift"):
         with open(os.path.join(CHART, f"values-{profile}.yaml")) as file:
             unknown = [path for path, _ in leaves(yaml.safe_load(file)) if not in_schema(schema, path)]

@@ -22,8 +22,7 @@ metadata:
   name: {{ include "sidelock.nodes" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "sidelock.labels" (dict "root" . "component" "core") | nindent 4 }}
-    sidelock.dev/scrape: nodes
+    {{- include "sidelock.labels" (dict "root" . "component" "core" "more" (dict "sidelock.dev/scrape" "nodes")) | nindent 4 }}
 spec:
   type: ClusterIP
   clusterIP: None

@@ -43,23 +43,7 @@ spec:
       {{- . | nindent 6 }}
       {{- end }}
       {{- include "sidelock.podSecurity" . | nindent 6 }}
-      {{- with include "sidelock.antiAffinity" (dict "root" . "component" "core" "how" $core.antiAffinity) }}
-      {{- . | nindent 6 }}
-      {{- end }}
-      {{- with $core.topologySpread }}
-      topologySpreadConstraints:
-        {{- range . }}
-        - topologyKey: {{ .topologyKey }}
-          maxSkew: {{ int .maxSkew }}
-          whenUnsatisfiable: {{ .whenUnsatisfiable }}
-          labelSelector:
-            matchLabels:
-              {{- include "sidelock.selector" (dict "root" $ "component" "core") | nindent 14 }}
-        {{- end }}
-      {{- end }}
-      {{- with include "sidelock.placement" $core | trim }}
-      {{- . | nindent 6 }}
-      {{- end }}
+      {{- include "sidelock.placement" (dict "root" . "component" "core" "values" $core) | nindent 6 }}
       containers:
         - name: core
           image: {{ include "sidelock.image" (dict "image" .Values.image "tag" .Chart.AppVersion) }}
@@ -138,9 +122,8 @@ spec:
             {{- with include "sidelock.telemetryEnv" . | trim }}
             {{- . | nindent 12 }}
             {{- end }}
-            {{- range $core.env }}
-            - name: {{ .name }}
-              value: {{ .value | quote }}
+            {{- with $core.env }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - name: grpc

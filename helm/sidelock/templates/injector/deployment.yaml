@@ -29,12 +29,7 @@ spec:
       {{- . | nindent 6 }}
       {{- end }}
       {{- include "sidelock.podSecurity" . | nindent 6 }}
-      {{- with include "sidelock.antiAffinity" (dict "root" . "component" "injector" "how" $injector.antiAffinity) }}
-      {{- . | nindent 6 }}
-      {{- end }}
-      {{- with include "sidelock.placement" $injector | trim }}
-      {{- . | nindent 6 }}
-      {{- end }}
+      {{- include "sidelock.placement" (dict "root" . "component" "injector" "values" $injector) | nindent 6 }}
       containers:
         - name: injector
           image: {{ include "sidelock.image" (dict "image" .Values.image "tag" .Chart.AppVersion) }}
@@ -67,7 +62,7 @@ spec:
             {{- if not (include "sidelock.notFalse" $injector.seccompProfile) }}
             - --no-seccomp-profile
             {{- end }}
-            {{- with .Values.image.pullSecrets }}
+            {{- with include "sidelock.pullSecretNames" . | fromJsonArray }}
             - --pull-secrets={{ join "," . }}
             {{- end }}
             {{- with include "sidelock.telemetryArgs" . | trim }}

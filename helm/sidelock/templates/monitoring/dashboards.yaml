@@ -6,10 +6,7 @@ metadata:
   name: {{ include "sidelock.fullname" . }}-dashboards
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "sidelock.labels" (dict "root" . "component" "monitoring") | nindent 4 }}
-    {{- with .Values.monitoring.dashboards.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "sidelock.labels" (dict "root" . "component" "monitoring" "more" .Values.monitoring.dashboards.labels) | nindent 4 }}
   {{- with .Values.monitoring.dashboards.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

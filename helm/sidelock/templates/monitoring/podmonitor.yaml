@@ -11,10 +11,7 @@ metadata:
   name: {{ include "sidelock.fullname" . }}-sidecars
   namespace: {{ $namespace }}
   labels:
-    {{- include "sidelock.labels" (dict "root" . "component" "sidecar") | nindent 4 }}
-    {{- with .Values.monitoring.podMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "sidelock.labels" (dict "root" . "component" "sidecar" "more" .Values.monitoring.podMonitor.labels) | nindent 4 }}
 spec:
   selector: {}
   namespaceSelector:

@@ -9,10 +9,7 @@ metadata:
   name: {{ include "sidelock.fullname" . }}
   namespace: {{ $namespace }}
   labels:
-    {{- include "sidelock.labels" (dict "root" . "component" "monitoring") | nindent 4 }}
-    {{- with .Values.monitoring.prometheusRule.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "sidelock.labels" (dict "root" . "component" "monitoring" "more" .Values.monitoring.prometheusRule.labels) | nindent 4 }}
 spec:
   {{- .Files.Get "files/rules.yaml" | nindent 2 }}
   {{- if and (eq $namespace .Release.Namespace) (or (.Values.backup).enabled (.Values.drill).enabled) }}

@@ -6,10 +6,7 @@ metadata:
   name: {{ include "sidelock.core" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "sidelock.labels" (dict "root" . "component" "core") | nindent 4 }}
-    {{- with .Values.monitoring.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "sidelock.labels" (dict "root" . "component" "core" "more" .Values.monitoring.serviceMonitor.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:
@@ -46,10 +43,7 @@ metadata:
   name: {{ include "sidelock.injector" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "sidelock.labels" (dict "root" . "component" "injector") | nindent 4 }}
-    {{- with .Values.monitoring.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "sidelock.labels" (dict "root" . "component" "injector" "more" .Values.monitoring.serviceMonitor.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:

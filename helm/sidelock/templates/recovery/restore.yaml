@@ -14,7 +14,7 @@ values can restore again.
   "volume" (dict "persistentVolumeClaim" (dict "claimName" (first $parts) "readOnly" (eq (join "," $modes) "ReadOnlyMany"))) "mountPath" "/backups"
   "readsOthersFiles" true
   "resources" (($.Values.backup).resources | default $.Values.core.resources)
-  "placement" (pick $.Values.core "nodeSelector" "tolerations")
+  "placement" (include "sidelock.nodeMachines" $ | fromJson)
 ) }}
 apiVersion: batch/v1
 kind: Job

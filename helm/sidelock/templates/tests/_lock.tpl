@@ -11,6 +11,7 @@ enableServiceLinks: false
 {{- . | nindent 0 }}
 {{- end }}
 {{- include "sidelock.podSecurity" . | nindent 0 }}
+{{- include "sidelock.placement" (dict "root" . "component" "test" "values" .Values.tests) | nindent 0 }}
 initContainers:
   - name: sidelock
     image: {{ $image }}

@@ -51,7 +51,7 @@
 - {name: nodes require different zones in the ha profile, profile: ha, of: StatefulSet/sidelock-core, at: 'spec.template.spec.topologySpreadConstraints[0].whenUnsatisfiable', is: DoNotSchedule}
 - {name: only nodes of the cluster count for the spread, of: StatefulSet/sidelock-core, at: 'spec.template.spec.topologySpreadConstraints[0].labelSelector.matchLabels', is: {app.kubernetes.io/name: sidelock, app.kubernetes.io/instance: sidelock, app.kubernetes.io/component: core}}
 - {name: no spread in the dev profile, profile: dev, of: StatefulSet/sidelock-core, at: spec.template.spec.topologySpreadConstraints, absent: true}
-- {name: node selector, values: {core: {nodeSelector: {disk: fast}}}, of: StatefulSet/sidelock-core, at: spec.template.spec.nodeSelector, is: {disk: fast}}
+- {name: node selector, values: {core: {nodeSelector: {disk: fast}}}, of: StatefulSet/sidelock-core, at: spec.template.spec.nodeSelector, is: {disk: fast, kubernetes.io/os: linux}}
 - {name: tolerations, values: {core: {tolerations: [{key: a, operator: Exists}]}}, of: StatefulSet/sidelock-core, at: spec.template.spec.tolerations, is: [{key: a, operator: Exists}]}
 - {name: priority class, values: {core: {priorityClassName: high}}, of: StatefulSet/sidelock-core, at: spec.template.spec.priorityClassName, is: high}
 - {name: labels of the pods, values: {core: {podLabels: {a: b}}}, of: StatefulSet/sidelock-core, at: spec.template.metadata.labels.a, is: b}

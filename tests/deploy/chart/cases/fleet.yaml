@@ -7,8 +7,15 @@
 - {name: joining needs TLS, profile: dev, values: {fleet: {name: eu-1, join: 'a:5627'}}, refused: fleet.join needs}
 - {name: the address of the other Sidelock cluster needs a port, values: {fleet: {name: eu-1, join: a}}, refused: join}
 - {name: the name of a Sidelock cluster has no capitals, values: {fleet: {name: EU}}, refused: name}
-- {name: the nodes of other Sidelock clusters may call 5627 if this one has a name, values: {fleet: {name: main}, networkPolicy: {operators: []}}, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from[0].podSelector.matchLabels', is: {app.kubernetes.io/name: sidelock, app.kubernetes.io/component: core}}
+- name: nodes of other Sidelock clusters, and their jobs that join or set policies, may call 5627 if this one has a name
+  values: {fleet: {name: main}, networkPolicy: {operators: []}}
+  of: NetworkPolicy/sidelock-core
+  at: spec.ingress[2].from
+  is:
+    - namespaceSelector: {}
+      podSelector:
+        matchExpressions:
+          - {key: app.kubernetes.io/name, operator: In, values: [sidelock]}
+          - {key: app.kubernetes.io/component, operator: In, values: [core, fleet, policies]}
 - {name: the nodes of the first cluster know its name, values: {fleet: {name: us-1}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].env[name=SIDELOCK_FLEET_NAME].value', is: us-1}
-- {name: the jobs of other Sidelock clusters may call 5627 to join, values: {fleet: {name: main}, networkPolicy: {operators: []}}, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from[1]', is: {namespaceSelector: {}, podSelector: {matchLabels: {app.kubernetes.io/name: sidelock, app.kubernetes.io/component: fleet}}}}
 - {name: the job has no rights in Kubernetes, values: {fleet: {name: eu-1, join: 'a:5627'}}, of: Job/sidelock-fleet-*, at: spec.template.spec.automountServiceAccountToken, is: false}
-- {name: the jobs of other Sidelock clusters may call 5627 to set policies, values: {fleet: {name: main}, networkPolicy: {operators: []}}, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[2].from[2].podSelector.matchLabels."app.kubernetes.io/component"', is: policies}

@@ -6,7 +6,7 @@
 - {name: nodes call each other on 5626, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[0].ports', is: [{port: 5626, protocol: TCP}]}
 - {name: the test pod may call the nodes, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[0].from[1].podSelector.matchLabels."app.kubernetes.io/component"', is: test}
 - {name: no permission for a disabled test pod, values: {tests: {enabled: false}}, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[0].from', count: 1}
-- {name: labelled pods may call the nodes, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[1].from[0]', is: {namespaceSelector: {}, podSelector: {matchLabels: {sidelock.dev/inject: "true"}}}}
+- {name: labelled pods may call the nodes, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[1].from[0]', is: {namespaceSelector: {}, podSelector: {matchExpressions: [{key: sidelock.dev/inject, operator: In, values: ["true"]}]}}}
 - {name: pods of labelled namespaces may call the nodes, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[1].from[1]', is: {namespaceSelector: {matchLabels: {sidelock.dev/inject: "true"}}}}
 - {name: sidecars may call 5626 only, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[1].ports', is: [{port: 5626, protocol: TCP}]}
 - {name: additional callers of 5626, values: {networkPolicy: {sidecars: [{ipBlock: {cidr: 10.0.0.0/8}}]}}, of: NetworkPolicy/sidelock-core, at: 'spec.ingress[1].from[2]', is: {ipBlock: {cidr: 10.0.0.0/8}}}

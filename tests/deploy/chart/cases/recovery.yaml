@@ -9,7 +9,7 @@
 - {name: a backup that hangs ends, profile: ha, of: CronJob/sidelock-backup, at: spec.jobTemplate.spec.activeDeadlineSeconds, is: 3600}
 - {name: the number of backups, values: {backup: {enabled: true, keep: 3}}, of: CronJob/sidelock-backup, at: 'spec.jobTemplate.spec.template.spec.containers[0].args', is: [backup, --out=/backups, --keep=3]}
 - {name: "the name of the Service is in the nodes' certificate", profile: ha, of: CronJob/sidelock-drill, at: 'spec.jobTemplate.spec.template.spec.containers[0].env[name=SIDELOCK_CORE_URL].value', is: 'https://sidelock-core.locks.svc:5627'}
-- {name: backups run on the machines for nodes, values: {backup: {enabled: true}, core: {nodeSelector: {disk: fast}}}, of: CronJob/sidelock-backup, at: spec.jobTemplate.spec.template.spec.nodeSelector, is: {disk: fast}}
+- {name: backups run on the machines for nodes, values: {backup: {enabled: true}, core: {nodeSelector: {disk: fast}}}, of: CronJob/sidelock-backup, at: spec.jobTemplate.spec.template.spec.nodeSelector, is: {disk: fast, kubernetes.io/os: linux}}
 - {name: backups do not have the priority of nodes, values: {backup: {enabled: true}, core: {priorityClassName: high}}, of: CronJob/sidelock-backup, at: spec.jobTemplate.spec.template.spec.priorityClassName, absent: true}
 - {name: no user id on OpenShift, profile: openshift, values: {backup: {enabled: true}}, of: CronJob/sidelock-backup, at: spec.jobTemplate.spec.template.spec.securityContext, is: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}}
 - {name: backups are on a volume of their own, profile: ha, of: CronJob/sidelock-backup, at: 'spec.jobTemplate.spec.template.spec.volumes[name=data].persistentVolumeClaim', is: {claimName: sidelock-backups}}

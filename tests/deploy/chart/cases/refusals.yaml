@@ -1,15 +1,11 @@
 # Values that Helm must refuse: unknown keys at every level, wrong types, and values out of range.
+# The API server refuses mistakes in Kubernetes' own types: see tests/deploy/k8s/parts/accepted.py.
 - {name: unknown key, values: {replicas: 3}, refused: replicas}
 - {name: unknown key in image, values: {image: {name: a}}, refused: name}
 - {name: unknown key in security, values: {security: {gid: 1}}, refused: gid}
 - {name: unknown key in core, values: {core: {replica: 3}}, refused: replica}
-- {name: unknown key in resources, values: {core: {resources: {limit: {}}}}, refused: limit}
-- {name: unknown resource, values: {core: {resources: {limits: {memorie: 1Gi}}}}, refused: memorie}
 - {name: unknown key in persistence, values: {core: {persistence: {class: a}}}, refused: class}
 - {name: unknown key in service, values: {core: {service: {kind: a}}}, refused: kind}
-- {name: unknown key in a topology spread, values: {core: {topologySpread: [{topologyKey: a, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, minDomains: 1}]}}, refused: minDomains}
-- {name: unknown key in a toleration, values: {core: {tolerations: [{keys: a}]}}, refused: keys}
-- {name: unknown key in a variable, values: {core: {env: [{name: A, value: b, from: c}]}}, refused: from}
 - {name: unknown key in tls, values: {tls: {mode: a}}, refused: mode}
 - {name: unknown key in selfSigned, values: {tls: {selfSigned: {years: 1}}}, refused: years}
 - {name: unknown key in certManager, values: {tls: {certManager: {algorithm: a}}}, refused: algorithm}
@@ -21,14 +17,11 @@
 - {name: unknown key in keeper, values: {keeper: {replicas: 2}}, refused: replicas}
 - {name: "unknown key in the keeper's image", values: {keeper: {image: {name: a}}}, refused: name}
 - {name: unknown key in networkPolicy, values: {networkPolicy: {egress: []}}, refused: egress}
-- {name: unknown key in a network peer, values: {networkPolicy: {sidecars: [{pods: {}}]}}, refused: pods}
-- {name: unknown key in a selector, values: {networkPolicy: {operators: [{podSelector: {labels: {}}}]}}, refused: labels}
 - {name: unknown key in monitoring, values: {monitoring: {grafana: {}}}, refused: grafana}
 - {name: unknown key in podMonitor, values: {monitoring: {podMonitor: {every: 1m}}}, refused: every}
 - {name: unknown key in dashboards, values: {monitoring: {dashboards: {folder: a}}}, refused: folder}
 - {name: unknown key in telemetry, values: {telemetry: {endpoint: a}}, refused: endpoint}
 - {name: unknown key in tests, values: {tests: {image: a}}, refused: image}
-- {name: unknown global key, values: {global: {a: b}}, refused: global}
 - {name: text instead of a number, values: {core: {replicas: three}}, refused: replicas}
 - {name: quoted number, values: {core: {replicas: "3"}}, refused: replicas}
 - {name: number instead of a text, values: {image: {tag: 1}}, refused: tag}
@@ -36,8 +29,6 @@
 - {name: list instead of a map, values: {labels: [a]}, refused: labels}
 - {name: "number as a label's value", values: {labels: {a: 1}}, refused: labels}
 - {name: map instead of a list, values: {core: {tolerations: {key: a}}}, refused: tolerations}
-- {name: "number as a variable's value", values: {core: {env: [{name: A, value: 1}]}}, refused: value}
-- {name: variable without a value, values: {core: {env: [{name: A}]}}, refused: value}
 - {name: even number of nodes, values: {core: {replicas: 4}}, refused: replicas}
 - {name: no nodes, values: {core: {replicas: 0}}, refused: replicas}
 - {name: too many nodes, values: {core: {replicas: 11}}, refused: replicas}
@@ -56,9 +47,10 @@
 - {name: invalid namespace, values: {injector: {excludedNamespaces: ['a*']}}, refused: excludedNamespaces}
 - {name: unknown pull policy, values: {image: {pullPolicy: Sometimes}}, refused: pullPolicy}
 - {name: invalid digest, values: {image: {digest: 'sha256:12'}}, refused: digest}
-- {name: network peer without a selector, values: {networkPolicy: {operators: [{}]}}, refused: operators}
-- {name: address block without a prefix length, values: {networkPolicy: {sidecars: [{ipBlock: {cidr: 10.0.0.1}}]}}, refused: cidr}
 - {name: interval without a unit, values: {monitoring: {serviceMonitor: {interval: "15"}}}, refused: interval}
 - {name: unknown OTLP protocol, values: {telemetry: {otlpProtocol: http/json}}, refused: otlpProtocol}
 - {name: name too long for its suffixes, values: {fullnameOverride: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa}, refused: fullnameOverride}
 - {name: name with capitals, values: {nameOverride: Locks}, refused: nameOverride}
+- {name: pull secret without a name, values: {image: {pullSecrets: [{secret: a}]}}, refused: pullSecrets}
+- {name: "unknown key in the sidecars' resources", values: {injector: {sidecarResources: {limit: {}}}}, refused: limit}
+- {name: disabled without a condition, values: {enabled: false}, refused: 'condition: sidelock.enabled'}

@@ -15,7 +15,7 @@
 - {name: the job is not a hook, values: *restore, of: *job, at: metadata.annotations, absent: true}
 - {name: the job has no rights in Kubernetes, values: *restore, of: *job, at: spec.template.spec.automountServiceAccountToken, is: false}
 - {name: the job has the memory of a backup, profile: ha, values: *restore, of: *job, at: 'spec.template.spec.containers[0].resources.limits.memory', is: 2Gi}
-- {name: the job runs on the machines for nodes, values: {restore: {from: mine}, core: {nodeSelector: {disk: fast}}, keeper: {nodeSelector: {a: b}}}, of: *job, at: spec.template.spec.nodeSelector, is: {disk: fast}}
+- {name: the job runs on the machines for nodes, values: {restore: {from: mine}, core: {nodeSelector: {disk: fast}}, keeper: {nodeSelector: {a: b}}}, of: *job, at: spec.template.spec.nodeSelector, is: {disk: fast, kubernetes.io/os: linux}}
 - {name: the notes say how to watch it, values: *restore, notes: 'wait for the backup in sidelock-backups.*\n.* logs .*component=restore'}
 - {name: a path that leaves the volume, values: {restore: {from: mine/../etc}}, refused: a path inside the volume}
 - {name: a path without a claim, values: {restore: {from: /backups/a.backup}}, refused: restore/from}

@@ -6,12 +6,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -40,8 +40,8 @@ spec:
     - from:
         - namespaceSelector: {}
           podSelector:
-            matchLabels:
-              sidelock.dev/inject: "true"
+            matchExpressions:
+              - {key: sidelock.dev/inject, operator: In, values: ["true"]}
         - namespaceSelector:
             matchLabels:
               sidelock.dev/inject: "true"
@@ -84,12 +84,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -111,12 +111,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -135,12 +135,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -159,12 +159,12 @@ metadata:
   name: sidelock-test
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -183,12 +183,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
@@ -207,12 +207,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   minAvailable: 1
@@ -230,12 +230,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -247,12 +247,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -264,12 +264,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -281,12 +281,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   sidelock-core-0.yaml: |
@@ -325,12 +325,12 @@ metadata:
   name: sidelock-rules
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   rules.yaml: |
@@ -363,12 +363,12 @@ kind: ClusterRole
 metadata:
   name: sidelock-keeper.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
@@ -383,12 +383,12 @@ kind: ClusterRoleBinding
 metadata:
   name: sidelock-keeper.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -407,12 +407,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 rules:
   - apiGroups: [apps]
@@ -466,12 +466,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -490,12 +490,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -521,12 +521,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
     sidelock.dev/scrape: nodes
 spec:
@@ -556,12 +556,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -582,12 +582,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 2
@@ -599,14 +599,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: injector
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -626,14 +626,16 @@ spec:
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: sidelock
-                    app.kubernetes.io/instance: sidelock
-                    app.kubernetes.io/component: injector
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: injector
+                  app.kubernetes.io/instance: sidelock
+                  app.kubernetes.io/name: sidelock
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: injector
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -720,12 +722,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
@@ -739,14 +741,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: keeper
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -764,6 +766,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: keeper
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -827,12 +831,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 3
@@ -855,14 +859,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: core
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         kubectl.kubernetes.io/default-container: core
         linkerd.io/inject: disabled
@@ -883,23 +887,25 @@ spec:
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: sidelock
-                    app.kubernetes.io/instance: sidelock
-                    app.kubernetes.io/component: core
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: core
+                  app.kubernetes.io/instance: sidelock
+                  app.kubernetes.io/name: sidelock
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      nodeSelector:
+        kubernetes.io/os: linux
       topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: sidelock
-              app.kubernetes.io/instance: sidelock
-              app.kubernetes.io/component: core
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: core
+            app.kubernetes.io/instance: sidelock
+            app.kubernetes.io/name: sidelock
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: core
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1036,12 +1042,12 @@ kind: MutatingWebhookConfiguration
 metadata:
   name: 0-sidelock-injector.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
@@ -1127,12 +1133,12 @@ metadata:
   name: sidelock-hook-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1165,8 +1171,8 @@ spec:
     - from:
         - namespaceSelector: {}
           podSelector:
-            matchLabels:
-              sidelock.dev/inject: "true"
+            matchExpressions:
+              - {key: sidelock.dev/inject, operator: In, values: ["true"]}
         - namespaceSelector:
             matchLabels:
               sidelock.dev/inject: "true"
@@ -1209,12 +1215,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1230,12 +1236,12 @@ metadata:
   name: sidelock-test
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: test
@@ -1251,12 +1257,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1300,12 +1306,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1325,7 +1331,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-b3507fb0
+  name: sidelock-test-0a946894
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1358,6 +1364,8 @@ spec:
     fsGroupChangePolicy: OnRootMismatch
     seccompProfile:
       type: RuntimeDefault
+  nodeSelector:
+    kubernetes.io/os: linux
   initContainers:
     - name: sidelock
       image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1443,15 +1451,15 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-d510c145
+  name: sidelock-hook-bd32f5dd
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1475,14 +1483,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: hook
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -1500,6 +1508,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: keeper
           image: ghcr.io/sidelock/sidelock:0.5.0

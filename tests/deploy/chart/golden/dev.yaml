@@ -6,12 +6,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -23,12 +23,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -41,12 +41,12 @@ metadata:
   name: sidelock-ca
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   ca.crt: <made by Helm>
@@ -61,12 +61,12 @@ metadata:
   name: sidelock-injector-tls
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
@@ -84,12 +84,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   sidelock-core-0.yaml: |
@@ -120,12 +120,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -149,12 +149,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
     sidelock.dev/scrape: nodes
 spec:
@@ -182,12 +182,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -208,12 +208,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
@@ -225,14 +225,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: injector
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -252,14 +252,16 @@ spec:
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: sidelock
-                    app.kubernetes.io/instance: sidelock
-                    app.kubernetes.io/component: injector
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: injector
+                  app.kubernetes.io/instance: sidelock
+                  app.kubernetes.io/name: sidelock
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: injector
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -332,12 +334,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
@@ -360,14 +362,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: core
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         kubectl.kubernetes.io/default-container: core
         linkerd.io/inject: disabled
@@ -385,6 +387,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: core
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -475,12 +479,12 @@ kind: MutatingWebhookConfiguration
 metadata:
   name: 0-sidelock-injector.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
@@ -566,12 +570,12 @@ metadata:
   name: sidelock-test
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: test
@@ -584,7 +588,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-c55a6fda
+  name: sidelock-test-db73894e
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -617,6 +621,8 @@ spec:
     fsGroupChangePolicy: OnRootMismatch
     seccompProfile:
       type: RuntimeDefault
+  nodeSelector:
+    kubernetes.io/os: linux
   initContainers:
     - name: sidelock
       image: ghcr.io/sidelock/sidelock:0.5.0

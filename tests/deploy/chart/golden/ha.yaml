@@ -6,12 +6,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -40,8 +40,8 @@ spec:
     - from:
         - namespaceSelector: {}
           podSelector:
-            matchLabels:
-              sidelock.dev/inject: "true"
+            matchExpressions:
+              - {key: sidelock.dev/inject, operator: In, values: ["true"]}
         - namespaceSelector:
             matchLabels:
               sidelock.dev/inject: "true"
@@ -94,12 +94,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -121,12 +121,12 @@ metadata:
   name: sidelock-backup
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -145,12 +145,12 @@ metadata:
   name: sidelock-drill
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -169,12 +169,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -193,12 +193,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -217,12 +217,12 @@ metadata:
   name: sidelock-test
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -241,12 +241,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
@@ -265,12 +265,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   minAvailable: 1
@@ -288,12 +288,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -305,12 +305,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -322,12 +322,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -339,12 +339,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   sidelock-core-0.yaml: |
@@ -383,12 +383,12 @@ metadata:
   name: sidelock-rules
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   rules.yaml: |
@@ -422,14 +422,14 @@ metadata:
   name: sidelock-dashboards
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     grafana_dashboard: "1"
+    helm.sh/chart: sidelock-0.5.0
 data:
   sidelock.json: |
     <files/dashboard.json>
@@ -443,12 +443,12 @@ metadata:
   name: sidelock-backups
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/resource-policy: keep
@@ -466,12 +466,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 rules:
   - apiGroups: [apps]
@@ -515,12 +515,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -539,12 +539,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -570,12 +570,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
     sidelock.dev/scrape: nodes
 spec:
@@ -605,12 +605,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -631,12 +631,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 3
@@ -648,14 +648,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: injector
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -675,12 +675,14 @@ spec:
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: sidelock
-                  app.kubernetes.io/instance: sidelock
-                  app.kubernetes.io/component: injector
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/component: injector
+                app.kubernetes.io/instance: sidelock
+                app.kubernetes.io/name: sidelock
+            topologyKey: kubernetes.io/hostname
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: injector
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -767,12 +769,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
@@ -786,14 +788,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: keeper
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -811,6 +813,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: keeper
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -867,12 +871,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 3
@@ -895,14 +899,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: core
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         kubectl.kubernetes.io/default-container: core
         linkerd.io/inject: disabled
@@ -923,21 +927,23 @@ spec:
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: sidelock
-                  app.kubernetes.io/instance: sidelock
-                  app.kubernetes.io/component: core
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/component: core
+                app.kubernetes.io/instance: sidelock
+                app.kubernetes.io/name: sidelock
+            topologyKey: kubernetes.io/hostname
+      nodeSelector:
+        kubernetes.io/os: linux
       topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: sidelock
-              app.kubernetes.io/instance: sidelock
-              app.kubernetes.io/component: core
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: core
+            app.kubernetes.io/instance: sidelock
+            app.kubernetes.io/name: sidelock
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: DoNotSchedule
       containers:
         - name: core
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1073,15 +1079,15 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-backup-a8070245
+  name: sidelock-backup-817cd71b
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   # New nodes need some time until they form a cluster.
@@ -1091,14 +1097,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: backup
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -1115,6 +1121,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: backup
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1165,15 +1173,15 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-drill-44803845
+  name: sidelock-drill-55ce8f60
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   # New nodes need some time until they form a cluster.
@@ -1183,14 +1191,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: drill
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -1207,6 +1215,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: drill
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1256,12 +1266,12 @@ metadata:
   name: sidelock-backup
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: backup
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   schedule: "0 2 * * *"
@@ -1276,14 +1286,14 @@ spec:
       template:
         metadata:
           labels:
-            app.kubernetes.io/name: sidelock
-            app.kubernetes.io/instance: sidelock
             app.kubernetes.io/component: backup
+            app.kubernetes.io/instance: sidelock
+            app.kubernetes.io/name: sidelock
             app.kubernetes.io/part-of: sidelock
-            sidelock.dev/inject: "false"
             istio.io/dataplane-mode: none
             kuma.io/sidecar-injection: disabled
             sidecar.istio.io/inject: "false"
+            sidelock.dev/inject: "false"
           annotations:
             linkerd.io/inject: disabled
         spec:
@@ -1300,6 +1310,8 @@ spec:
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile:
               type: RuntimeDefault
+          nodeSelector:
+            kubernetes.io/os: linux
           containers:
             - name: backup
               image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1352,12 +1364,12 @@ metadata:
   name: sidelock-drill
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: drill
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   schedule: "0 3 * * 0"
@@ -1372,14 +1384,14 @@ spec:
       template:
         metadata:
           labels:
-            app.kubernetes.io/name: sidelock
-            app.kubernetes.io/instance: sidelock
             app.kubernetes.io/component: drill
+            app.kubernetes.io/instance: sidelock
+            app.kubernetes.io/name: sidelock
             app.kubernetes.io/part-of: sidelock
-            sidelock.dev/inject: "false"
             istio.io/dataplane-mode: none
             kuma.io/sidecar-injection: disabled
             sidecar.istio.io/inject: "false"
+            sidelock.dev/inject: "false"
           annotations:
             linkerd.io/inject: disabled
         spec:
@@ -1396,6 +1408,8 @@ spec:
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile:
               type: RuntimeDefault
+          nodeSelector:
+            kubernetes.io/os: linux
           containers:
             - name: drill
               image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1444,12 +1458,12 @@ kind: MutatingWebhookConfiguration
 metadata:
   name: 0-sidelock-injector.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
@@ -1535,12 +1549,12 @@ metadata:
   name: sidelock-ca
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/resource-policy: keep
@@ -1569,12 +1583,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   commonName: sidelock-core
@@ -1613,12 +1627,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   commonName: sidelock-injector
@@ -1650,12 +1664,12 @@ metadata:
   name: sidelock-root
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   selfSigned: {}
@@ -1668,12 +1682,12 @@ metadata:
   name: sidelock-ca
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   ca:
@@ -1687,12 +1701,12 @@ metadata:
   name: sidelock-sidecars
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: sidecar
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   selector: {}
@@ -1723,12 +1737,12 @@ metadata:
   name: sidelock
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   <files/rules.yaml>
@@ -1753,12 +1767,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   selector:
@@ -1797,12 +1811,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   selector:
@@ -1838,12 +1852,12 @@ metadata:
   name: sidelock-hook-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1876,8 +1890,8 @@ spec:
     - from:
         - namespaceSelector: {}
           podSelector:
-            matchLabels:
-              sidelock.dev/inject: "true"
+            matchExpressions:
+              - {key: sidelock.dev/inject, operator: In, values: ["true"]}
         - namespaceSelector:
             matchLabels:
               sidelock.dev/inject: "true"
@@ -1930,12 +1944,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1951,12 +1965,12 @@ metadata:
   name: sidelock-test
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: test
@@ -1972,12 +1986,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -2011,12 +2025,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -2036,7 +2050,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-b3507fb0
+  name: sidelock-test-0a946894
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -2069,6 +2083,8 @@ spec:
     fsGroupChangePolicy: OnRootMismatch
     seccompProfile:
       type: RuntimeDefault
+  nodeSelector:
+    kubernetes.io/os: linux
   initContainers:
     - name: sidelock
       image: ghcr.io/sidelock/sidelock:0.5.0
@@ -2154,15 +2170,15 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-408d861c
+  name: sidelock-hook-72106982
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -2186,14 +2202,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: hook
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -2211,6 +2227,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: keeper
           image: ghcr.io/sidelock/sidelock:0.5.0

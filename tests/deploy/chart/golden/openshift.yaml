@@ -6,12 +6,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -40,8 +40,8 @@ spec:
     - from:
         - namespaceSelector: {}
           podSelector:
-            matchLabels:
-              sidelock.dev/inject: "true"
+            matchExpressions:
+              - {key: sidelock.dev/inject, operator: In, values: ["true"]}
         - namespaceSelector:
             matchLabels:
               sidelock.dev/inject: "true"
@@ -87,12 +87,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -114,12 +114,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -138,12 +138,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -162,12 +162,12 @@ metadata:
   name: sidelock-test
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   podSelector:
@@ -186,12 +186,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
@@ -210,12 +210,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   minAvailable: 1
@@ -233,12 +233,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -250,12 +250,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -267,12 +267,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 automountServiceAccountToken: false
 
@@ -284,12 +284,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   sidelock-core-0.yaml: |
@@ -328,12 +328,12 @@ metadata:
   name: sidelock-rules
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 data:
   rules.yaml: |
@@ -366,12 +366,12 @@ kind: ClusterRole
 metadata:
   name: sidelock-keeper.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
@@ -386,12 +386,12 @@ kind: ClusterRoleBinding
 metadata:
   name: sidelock-keeper.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -410,12 +410,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 rules:
   - apiGroups: [apps]
@@ -469,12 +469,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -493,12 +493,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -524,12 +524,12 @@ metadata:
   name: sidelock-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
     sidelock.dev/scrape: nodes
 spec:
@@ -559,12 +559,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   type: ClusterIP
@@ -585,12 +585,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 2
@@ -602,14 +602,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: injector
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -624,14 +624,16 @@ spec:
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: sidelock
-                    app.kubernetes.io/instance: sidelock
-                    app.kubernetes.io/component: injector
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: injector
+                  app.kubernetes.io/instance: sidelock
+                  app.kubernetes.io/name: sidelock
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: injector
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -719,12 +721,12 @@ metadata:
   name: sidelock-keeper
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 1
@@ -738,14 +740,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: keeper
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -758,6 +760,8 @@ spec:
         runAsNonRoot: true
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: keeper
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -821,12 +825,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   replicas: 3
@@ -849,14 +853,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: core
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         kubectl.kubernetes.io/default-container: core
         linkerd.io/inject: disabled
@@ -872,23 +876,25 @@ spec:
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: sidelock
-                    app.kubernetes.io/instance: sidelock
-                    app.kubernetes.io/component: core
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: core
+                  app.kubernetes.io/instance: sidelock
+                  app.kubernetes.io/name: sidelock
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      nodeSelector:
+        kubernetes.io/os: linux
       topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: sidelock
-              app.kubernetes.io/instance: sidelock
-              app.kubernetes.io/component: core
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: core
+            app.kubernetes.io/instance: sidelock
+            app.kubernetes.io/name: sidelock
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: core
           image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1025,12 +1031,12 @@ kind: MutatingWebhookConfiguration
 metadata:
   name: 0-sidelock-injector.locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
@@ -1125,12 +1131,12 @@ metadata:
   name: sidelock-sidecars
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: sidecar
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   selector: {}
@@ -1161,12 +1167,12 @@ metadata:
   name: sidelock
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   <files/rules.yaml>
@@ -1180,12 +1186,12 @@ metadata:
   name: sidelock-core
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: core
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   selector:
@@ -1224,12 +1230,12 @@ metadata:
   name: sidelock-injector
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: injector
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
 spec:
   selector:
@@ -1265,12 +1271,12 @@ metadata:
   name: sidelock-hook-nodes
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1303,8 +1309,8 @@ spec:
     - from:
         - namespaceSelector: {}
           podSelector:
-            matchLabels:
-              sidelock.dev/inject: "true"
+            matchExpressions:
+              - {key: sidelock.dev/inject, operator: In, values: ["true"]}
         - namespaceSelector:
             matchLabels:
               sidelock.dev/inject: "true"
@@ -1350,12 +1356,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1371,12 +1377,12 @@ metadata:
   name: sidelock-test
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: test
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: test
@@ -1392,12 +1398,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1441,12 +1447,12 @@ metadata:
   name: sidelock-hook
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1466,7 +1472,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-259232c2
+  name: sidelock-test-21adee39
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1494,6 +1500,8 @@ spec:
     runAsNonRoot: true
     seccompProfile:
       type: RuntimeDefault
+  nodeSelector:
+    kubernetes.io/os: linux
   initContainers:
     - name: sidelock
       image: ghcr.io/sidelock/sidelock:0.5.0
@@ -1579,15 +1587,15 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-34522294
+  name: sidelock-hook-4e33081f
   namespace: locks
   labels:
-    app.kubernetes.io/name: sidelock
-    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/component: hook
-    app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/instance: sidelock
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sidelock
+    app.kubernetes.io/part-of: sidelock
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: sidelock-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
@@ -1611,14 +1619,14 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: sidelock
-        app.kubernetes.io/instance: sidelock
         app.kubernetes.io/component: hook
+        app.kubernetes.io/instance: sidelock
+        app.kubernetes.io/name: sidelock
         app.kubernetes.io/part-of: sidelock
-        sidelock.dev/inject: "false"
         istio.io/dataplane-mode: none
         kuma.io/sidecar-injection: disabled
         sidecar.istio.io/inject: "false"
+        sidelock.dev/inject: "false"
       annotations:
         linkerd.io/inject: disabled
     spec:
@@ -1631,6 +1639,8 @@ spec:
         runAsNonRoot: true
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: keeper
           image: ghcr.io/sidelock/sidelock:0.5.0

@@ -17,7 +17,7 @@ ARG BINARY=compiled
 
 FROM ${BUILD_IMAGE} AS compiled
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends g++ libclang-dev
+    && apt-get install -y --no-install-recommends g++ libclang-dev npm python3
 WORKDIR /build
 COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo
@@ -36,10 +36,14 @@ ARG REVISION
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/build/target \
     SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH} SIDELOCK_COMMIT=${REVISION} cargo build --locked --release --package sidelock --bin sidelock \
     && install -D target/release/sidelock /out/sidelock
+COPY scripts/packaging/notices scripts/packaging/
+COPY scripts/packaging/third_party scripts/packaging/third_party
+RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/root/.cache/sidelock scripts/packaging/notices /out
 
 FROM ${BUILD_IMAGE} AS prebuilt
 # The binary must be linked against a C library that is not newer than that of BASE_IMAGE.
 COPY bin/sidelock-release /out/sidelock
+COPY bin/THIRD-PARTY-NOTICES /out/
 
 FROM ${BINARY} AS stripped
 RUN cd /out \
@@ -50,7 +54,7 @@ FROM scratch AS symbols
 COPY --from=stripped /out/sidelock.debug /
 
 FROM ${BASE_IMAGE} AS rootfs
-COPY --from=stripped /out/sidelock /in/
+COPY --from=stripped /out/sidelock /out/THIRD-PARTY-NOTICES /in/
 COPY LICENSE docker/rootfs.sh /in/
 ARG SOURCE_DATE_EPOCH=0
 RUN sh /in/rootfs.sh /in /rootfs /writable "${SOURCE_DATE_EPOCH}"

@@ -3,6 +3,7 @@
 #   rootfs.sh IN ROOT WRITABLE EPOCH     IN contains sidelock and LICENSE; every file gets the time EPOCH
 # Runs in the stage `rootfs` of the Dockerfile, and takes the libraries from that system. scripts/packaging/image passes them in
 # IN/libraries instead, because they may be for another architecture.
+# Outside of a checkout, IN must also contain THIRD-PARTY-NOTICES.
 set -eu
 in=$1 root=$2 writable=$3 epoch=$4
 umask 022
@@ -10,6 +11,8 @@ umask 022
 mkdir -p "$root/etc" "$root/var/lib/dpkg/status.d" "$root/usr/share/doc/sidelock"
 install -m 755 "$in/sidelock" "$root/sidelock"
 install -m 644 "$in/LICENSE" "$root/usr/share/doc/sidelock/LICENSE"
+[ -f "$in/THIRD-PARTY-NOTICES" ] || "$(dirname "$0")/../scripts/packaging/notices" "$in"
+install -m 644 "$in/THIRD-PARTY-NOTICES" "$root/usr/share/doc/sidelock"
 
 # The dynamic loader and the libraries, at the same paths as on Debian.
 copy_own_libraries() {
@@ -30,6 +33,10 @@ copy_own_libraries() {
     chroot "$root" /sidelock version
 }
 if [ -d "$in/libraries" ]; then cp -R "$in/libraries/." "$root"; else copy_own_libraries; fi
+# Debian's copyright files only refer to the texts of common licences, such as glibc's LGPL.
+for licence in /usr/share/common-licenses/*; do
+    if grep -qsF "$licence" "$root"/usr/share/doc/*/copyright; then install -D -m 644 "$licence" "$root$licence"; fi
+done
 
 cat >"$root/etc/passwd" <<'END'
 root:x:0:0:root:/:/sbin/nologin

@@ -19,6 +19,7 @@ FILES = re.compile(
     r"|lib(64)?/([a-z0-9_-]+/)?(ld-linux-[a-z0-9-]+|lib(c|m|gcc_s|stdc\+\+))\.so\.\d+"
     r"|etc/(passwd|group|nsswitch\.conf|os-release)"
     r"|usr/share/doc/[a-z0-9+.-]+/(copyright|LICENSE)|var/lib/dpkg/status\.d/[a-z0-9+.-]+"
+    r"|usr/share/doc/sidelock/THIRD-PARTY-NOTICES|usr/share/common-licenses/[A-Za-z0-9.-]+"
     # Files that the engine adds to every container.
     r"|\.dockerenv|dev/console|etc/(hostname|hosts|resolv\.conf|mtab)"
 )
@@ -56,10 +57,11 @@ def contains_nothing_else(world):
         world.docker("rm", container)
     with tarfile.open(archive) as tar:
         members = {member.name.strip("/"): member for member in tar.getmembers()}
+        assert b"Lua.org" in tar.extractfile(members["usr/share/doc/sidelock/THIRD-PARTY-NOTICES"]).read()
     files = {name for name, member in members.items() if not member.isdir()}
     odd = sorted(name for name in files if not FILES.fullmatch(name))
     assert not odd, f"not expected in the image: {odd}"
-    assert {"sidelock", "etc/passwd"} <= files, files
+    assert {"sidelock", "etc/passwd", "usr/share/common-licenses/LGPL-2.1"} <= files, files
     for name, mode in FOLDERS.items():
         found = members[name]
         mode_text = stat.filemode(stat.S_IFDIR | found.mode)
@@ -138,6 +140,10 @@ def is_released_as_an_archive(world):
     assert world.docker("run", "--rm", name, "version").startswith("sidelock "), name
     released, built = (listing(world, image) for image in (name, world.image))
     assert released == built, released.items() ^ built.items()
+    with open(archive.replace(".tar.gz", ".cdx.json")) as file:
+        listed = {it["name"] for it in json.load(file)["components"]}
+    packages = {os.path.basename(it) for it in released if "/status.d/" in it}
+    assert packages | {"libc6", "lua"} <= listed, (packages, listed)
     released, built = (world.docker.inspect(image)["Config"] for image in (name, world.image))
     for config in (released, built):
         config.pop("ArgsEscaped", None)  # only Windows reads it

@@ -89,6 +89,7 @@ class Images:
         with self.building(name, User=f"{NONROOT}:{NONROOT}", Entrypoint=["/sidelock"], Cmd=["help"]) as root:
             given, writable = root.with_name("in"), root.with_name("writable")
             put(given, ROOT / "LICENSE", "LICENSE")
+            (given / "THIRD-PARTY-NOTICES").touch()  # this image is not shipped, and its binary may be an earlier release
             run("objcopy", "--strip-all", binary, given / "sidelock")
             # Its `cp --parents` works only in the root directory, where Docker runs it.
             run("sh", ROOT / "docker/rootfs.sh", given, root, writable, "0", cwd="/", env={"PATH": os.environ["PATH"]})

@@ -115,7 +115,7 @@ class World:
         print(attempt("kubectl", "get", "pods,jobs,persistentvolumeclaims", "--all-namespaces").stdout)
         events = attempt("kubectl", "get", "events", "--all-namespaces", "--field-selector=type=Warning", "--sort-by=lastTimestamp")
         print(*events.stdout.splitlines()[-LOG_LINES:], sep="\n")
-        for namespace in (self.release, self.apps):
+        for namespace in filter(None, (self.release, self.apps)):
             for pod in namespace.get("pods")["items"]:
                 name = pod["metadata"]["name"]
                 log = namespace.attempt("logs", name, "--all-containers", "--ignore-errors", f"--tail={LOG_LINES}").stdout

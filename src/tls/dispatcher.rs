@@ -147,6 +147,7 @@ impl ConnectionDispatcher {
                 (destination, connection.with_unread(first_bytes))
             }
             Some((credentials, config)) => {
+                listener::wait_for_first_byte(&socket).await?;
                 let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
                 let has_mark = has_tls_mark(&hello);
                 let mut stream = match has_mark {

@@ -93,10 +93,21 @@ pub async fn accept_tls(
     slot: &ConnectionSlot,
     time_limit: Duration,
 ) -> Option<(TlsStream<TcpStream>, ConnectionInfo)> {
-    let handshake = TlsAcceptor::from(config).accept(socket);
+    let handshake = async {
+        wait_for_first_byte(&socket).await?;
+        TlsAcceptor::from(config).accept(socket).await
+    };
     let stream = limit_handshake(handshake, peer, slot, time_limit).await?;
     let info = client_info(&stream, peer);
     Some((stream, info))
+}
+
+/// Fails with `NotConnected` if the client leaves without having sent anything, as the TCP health check of a load balancer does.
+pub(super) async fn wait_for_first_byte(socket: &TcpStream) -> io::Result<()> {
+    match socket.peek(&mut [0]).await {
+        Ok(0) | Err(_) => Err(io::ErrorKind::NotConnected.into()),
+        Ok(_) => Ok(()),
+    }
 }
 
 /// Returns `None`, and logs the cause, if the handshake fails, takes too long, or its slot is needed.
@@ -117,6 +128,9 @@ pub(super) async fn limit_handshake<T>(
     };
     match result {
         Ok(Ok(output)) => return Some(output),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
+            tracing::debug!(%peer, "client closed the connection before its handshake");
+        }
         Ok(Err(error)) => tracing::info!(%peer, %error, "TLS handshake failed"),
         Err(_elapsed) => tracing::info!(%peer, "TLS handshake timed out"),
     }

@@ -13,38 +13,56 @@ use tracing_subscriber::layer::{Context, Filter};
 
 use super::audit;
 use crate::token_bucket::TokenBucket;
-use sidelock_platform::clock::SharedClock;
+use sidelock_platform::clock::{Instant, SharedClock};
 
 /// After a burst, one line for each interval.
 const REFILL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval for warnings and errors: a problem that lasts need not be repeated often.
 const WARNING_REFILL_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause between two notices about the suppressed events of one line of code.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) struct LogRateLimit {
     clock: SharedClock,
-    buckets: Mutex<HashMap<Identifier, TokenBucket>>,
+    callsites: Mutex<HashMap<Identifier, CallsiteLimit>>,
+}
+
+struct CallsiteLimit {
+    bucket: TokenBucket,
+    /// Suppressed events that no notice has counted yet.
+    unreported: u64,
+    next_notice: Instant,
 }
 
 impl LogRateLimit {
     pub(crate) fn new(clock: SharedClock) -> Self {
         Self {
             clock,
-            buckets: Mutex::default(),
+            callsites: Mutex::default(),
         }
     }
 
-    /// Returns `None` if the event must not be written, else the number of events suppressed before it.
+    /// Returns `None` if the event must not be written, else the number of suppressed events to report with it.
     fn admit(&self, metadata: &Metadata<'_>) -> Option<u64> {
         let now = self.clock.now();
         let interval = match *metadata.level() {
             Level::ERROR | Level::WARN => WARNING_REFILL_INTERVAL,
             _ => REFILL_INTERVAL,
         };
-        let mut buckets = self.buckets.lock();
-        let bucket = buckets.entry(metadata.callsite());
-        bucket
-            .or_insert(TokenBucket::full(now))
-            .admit(now, interval)
+        let mut callsites = self.callsites.lock();
+        let limit = callsites
+            .entry(metadata.callsite())
+            .or_insert(CallsiteLimit {
+                bucket: TokenBucket::full(now),
+                unreported: 0,
+                next_notice: now,
+            });
+        limit.unreported += limit.bucket.admit(now, interval)?;
+        if limit.unreported == 0 || now < limit.next_notice {
+            return Some(0);
+        }
+        limit.next_notice = now + NOTICE_INTERVAL;
+        Some(std::mem::take(&mut limit.unreported))
     }
 }
 
@@ -55,7 +73,7 @@ impl<S: Subscriber> Filter<S> for LogRateLimit {
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        // The warning below is as rare as the lines that it precedes. The audit trail must be complete.
+        // The warning below has a limit of its own. The audit trail must be complete.
         if [module_path!(), audit::TARGET].contains(&metadata.target()) {
             return true;
         }
@@ -78,7 +96,7 @@ mod tests {
 
     use super::*;
     use crate::token_bucket::BURST;
-    use sidelock_platform::clock::{Clock, Instant};
+    use sidelock_platform::clock::Clock;
 
     #[derive(Default)]
     struct ManualClock(AtomicU64);
@@ -114,6 +132,30 @@ mod tests {
             assert_eq!(limit.admit(metadata), Some(0));
             assert_eq!(limit.admit(metadata), None);
         }
+    }
+
+    #[test]
+    fn a_lasting_flood_gets_one_notice_a_minute_that_counts_all_suppressed_events() {
+        let clock = Arc::new(ManualClock::default());
+        let limit = LogRateLimit::new(clock.clone());
+        static FLOOD: TestCallsite = TestCallsite(0);
+        let flood = tracing::metadata! {
+            name: "flood", target: "t", level: Level::INFO, fields: &[],
+            callsite: &FLOOD, kind: tracing::metadata::Kind::EVENT
+        };
+        let (mut suppressed, mut notices) = (0, 0);
+        for now_ms in (0..150_000).step_by(10) {
+            clock.0.store(now_ms, Ordering::Relaxed);
+            match limit.admit(&flood) {
+                None => suppressed += 1,
+                Some(0) => {}
+                Some(reported) => {
+                    assert_eq!(reported, std::mem::take(&mut suppressed));
+                    notices += 1;
+                }
+            }
+        }
+        assert_eq!(notices, 3);
     }
 
     /// Has a field, because values without a size may share one address.

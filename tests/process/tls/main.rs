@@ -4,6 +4,7 @@ mod audit;
 mod commands;
 mod consents;
 mod hanging_files;
+mod health_checks;
 mod identity;
 mod issuer;
 mod lost_rights;

@@ -156,12 +156,8 @@ fn run_server(
         runtime.on_thread_start(runtime_thread::lower_priority());
     }
     let runtime = runtime.enable_all().build()?;
-    {
-        // The exporters of traces start tasks on the runtime.
-        let _guard = runtime.enter();
-        logs::start(name, log_options);
-        panics::install_hook();
-    }
+    logs::start(name, log_options);
+    panics::install_hook();
     if let Err(error) = file_descriptors::raise_limit() {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }

@@ -225,7 +225,11 @@ pub async fn run(args: Args) -> CommandResult {
             pull_secrets: args.pull_secrets.concat(),
             trace_url: args.trace_url,
             telemetry: TelemetrySettings {
-                variables: args.otel.into_iter().collect(),
+                variables: args
+                    .otel
+                    .into_iter()
+                    .filter(|(_, value)| !value.trim().is_empty())
+                    .collect(),
                 headers_secret: args.otlp_secret,
                 ca: otlp_ca.map(|file| file.current().to_string()),
             },

@@ -21,7 +21,8 @@ use sidelock_platform::clock::BootClock;
 /// Hides openraft's own lines: it logs each step at `info`, and at `warn` ten calls per second to a node that is down. Its
 /// API logs an error for each call that meets a stopping node; callers get that error anyway.
 /// `core` logs what operators need to know. The exporters report only problems.
-const DEFAULT_FILTER: &str = "info,openraft=error,openraft::raft=off,opentelemetry=warn,opentelemetry_sdk=warn,opentelemetry-otlp=warn";
+const DEFAULT_FILTER: &str =
+    "info,openraft=error,openraft::raft=off,opentelemetry=warn,opentelemetry_sdk=warn";
 /// The filter of [`LogOptions::quiet`].
 pub const QUIET_FILTER: &str = "warn,openraft=error,openraft::raft=off";
 /// The environment variable that sets another filter.

@@ -1,7 +1,7 @@
-//! Sends metrics and log records to an OTLP collector, over gRPC or HTTP.
+//! Sends spans, metrics and log records to an OTLP collector, over gRPC or HTTP.
 //!
-//! Spans use the SDK's exporter. Its other exporters do not fit: one takes only metrics of the SDK's own instruments, and the
-//! other does not report how many records were lost.
+//! The SDK's exporters do not fit: they read variables themselves and take an empty one for a value, accept only metrics of the
+//! SDK's own instruments, and do not report how many records were lost.
 
 use std::io::Write;
 use std::time::Duration;
@@ -29,8 +29,8 @@ use super::otlp_failure::{self, ExportFailure, Retry};
 use super::otlp_transport::Destination;
 
 /// The pause after a failure doubles from the first value to the second, for all signals.
-pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(500);
-pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(15);
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(15);
 /// A mistaken `Retry-After` must not end the export for good.
 const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// An answer contains a number and a sentence.
@@ -64,34 +64,29 @@ enum Transport {
     },
 }
 
-impl Transport {
-    fn from_environment(signal: Signal) -> Result<Option<Self>, String> {
-        let Some(protocol) = signal.protocol()? else {
-            return Ok(None);
-        };
-        let destination = Destination::from_environment(signal, protocol)?;
-        Ok(Some(match protocol {
-            Protocol::Grpc => Self::Grpc(destination.grpc_channel()?),
-            Protocol::HttpProtobuf => Self::Http {
-                client: destination.http_client()?,
-                url: signal.endpoint(protocol),
-            },
-        }))
-    }
-}
-
 impl OtlpSender {
     /// `None` if the environment names no collector for this signal. Must be called within a tokio runtime.
     pub fn from_environment(signal: Signal) -> Option<Self> {
-        let transport = match Transport::from_environment(signal) {
-            Ok(transport) => transport?,
-            Err(error) => {
-                otlp_failure::record();
-                tracing::warn!(error, ?signal, "cannot export telemetry");
-                return None;
-            }
+        let protocol = signal.protocol().transpose()?;
+        let sender = protocol.and_then(|protocol| Self::new(signal, protocol));
+        if let Err(error) = &sender {
+            otlp_failure::record();
+            tracing::warn!(error, ?signal, "cannot export telemetry");
+        }
+        sender.ok()
+    }
+
+    /// Must be called within the tokio runtime that is to run the connection. An error names the invalid setting.
+    pub(crate) fn new(signal: Signal, protocol: Protocol) -> Result<Self, String> {
+        let destination = Destination::from_environment(signal, protocol)?;
+        let transport = match protocol {
+            Protocol::Grpc => Transport::Grpc(destination.grpc_channel()?),
+            Protocol::HttpProtobuf => Transport::Http {
+                client: destination.http_client()?,
+                url: signal.endpoint(protocol),
+            },
         };
-        Some(Self {
+        Ok(Self {
             signal,
             transport,
             headers: signal.headers(),

@@ -85,26 +85,10 @@ impl Destination {
         Ok(endpoint.connect_with_connector_lazy(HttpResolver::connector()))
     }
 
-    pub(crate) fn http_client(&self) -> Result<reqwest::Client, String> {
-        self.http_builder()?
-            .build()
-            .map_err(|error| root_cause(&error))
-    }
-
-    /// For the SDK, which exports spans from a thread of its own.
-    pub(crate) fn blocking_http_client(&self) -> Result<reqwest::blocking::Client, String> {
-        let builder =
-            reqwest::blocking::ClientBuilder::from(self.http_builder()?).timeout(self.timeout);
-        // reqwest must not build a blocking client inside a runtime.
-        let client = std::thread::spawn(|| builder.build()).join();
-        let client = client.map_err(|_panic| "the HTTP client did not start")?;
-        client.map_err(|error| root_cause(&error))
-    }
-
     /// Uses the proxies of the environment, because a hosted collector is on the internet.
-    fn http_builder(&self) -> Result<reqwest::ClientBuilder, String> {
-        let builder = http_client::builder(self.client_config()?);
-        Ok(builder.https_only(self.uses_tls()))
+    pub(crate) fn http_client(&self) -> Result<reqwest::Client, String> {
+        let builder = http_client::builder(self.client_config()?).https_only(self.uses_tls());
+        builder.build().map_err(|error| root_cause(&error))
     }
 
     fn client_config(&self) -> Result<ClientConfig, String> {

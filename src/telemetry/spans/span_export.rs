@@ -1,26 +1,29 @@
-//! Builds the sampler and the SDK's exporter of spans from the environment. The SDK would read some of the variables itself,
+//! Builds the sampler and the exporter of spans from the environment. The SDK would read some of the variables itself,
 //! but it takes keywords only in lower case, and accepts sizes with which it exports nothing.
 
+use std::fmt;
 use std::time::Duration;
 
-use opentelemetry_otlp::{
-    RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig,
-};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
+use opentelemetry_proto::transform::trace::tonic::group_spans_by_resource_and_scope;
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::{
     self, BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracerProvider, SpanData,
 };
+use parking_lot::Mutex;
+use tokio::runtime::{self, Runtime};
+use tokio_util::sync::CancellationToken;
 
 use super::span_presets::PresetIdGenerator;
 use crate::otlp::attribute_limits::AttributeLimits;
 use crate::otlp::otlp_config::{BatchLimits, Protocol, Signal};
 use crate::otlp::otlp_failure;
-use crate::otlp::otlp_sender::{BACKOFF_MAX, BACKOFF_MIN};
-use crate::otlp::otlp_transport::Destination;
+use crate::otlp::otlp_sender::{Delivery, OtlpSender};
 use crate::otlp::variables::{read_millis, read_valid};
 
-/// How long a batch of spans is retried: enough for a collector to restart. The connection limits each single attempt.
+/// How long a batch of spans is retried: enough for a collector to restart. The sender limits each single attempt.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 const LINK_COUNT_DEFAULT: u32 = 128;
 const BATCH_DEFAULTS: BatchLimits = BatchLimits {
@@ -54,7 +57,7 @@ pub(crate) fn provider(
         .with_max_queue_size(limits.queue_size)
         .with_max_export_batch_size(limits.batch_size)
         .with_scheduled_delay(limits.delay);
-    let processor = BatchSpanProcessor::builder(CountingExporter(exporter(protocol)?))
+    let processor = BatchSpanProcessor::builder(SpanSender::new(protocol, resource)?)
         .with_batch_config(batches.build());
     Ok(SdkTracerProvider::builder()
         .with_span_processor(processor.build())
@@ -69,45 +72,51 @@ pub(crate) fn provider(
         .build())
 }
 
-fn exporter(protocol: Protocol) -> Result<SpanExporter, String> {
-    let retry_period = read_millis("OTEL_BSP_EXPORT_TIMEOUT").unwrap_or(RETRY_PERIOD);
-    let destination = Destination::from_environment(Signal::Traces, protocol)?;
-    let retries = RetryPolicy::default()
-        .with_max_retries(usize::MAX)
-        .with_initial_delay(BACKOFF_MIN)
-        .with_max_delay(BACKOFF_MAX);
-    let exporter = match protocol {
-        Protocol::Grpc => SpanExporter::builder()
-            .with_tonic()
-            .with_retry_policy(retries)
-            .with_timeout(retry_period)
-            .with_channel(destination.grpc_channel()?)
-            .build(),
-        Protocol::HttpProtobuf => SpanExporter::builder()
-            .with_http()
-            .with_retry_policy(retries)
-            .with_timeout(retry_period)
-            .with_http_client(destination.blocking_http_client()?)
-            .build(),
-    };
-    exporter.map_err(|error| error.to_string())
+/// Sends the batches of the SDK's thread, and blocks that thread meanwhile.
+struct SpanSender {
+    sender: Mutex<OtlpSender>,
+    resource: ResourceAttributesWithSchema,
+    retry_period: Duration,
+    /// Runs the connection, so that megabytes of spans take no time from a thread that serves.
+    runtime: Runtime,
 }
 
-/// The SDK only logs a batch that it has given up.
-#[derive(Debug)]
-struct CountingExporter(SpanExporter);
+impl SpanSender {
+    fn new(protocol: Protocol, resource: &Resource) -> Result<Self, String> {
+        let mut builder = runtime::Builder::new_multi_thread();
+        builder.worker_threads(1).thread_name("spans").enable_all();
+        let runtime = builder.build().map_err(|error| error.to_string())?;
+        let _guard = runtime.enter();
+        Ok(Self {
+            sender: Mutex::new(OtlpSender::new(Signal::Traces, protocol)?),
+            resource: resource.into(),
+            retry_period: read_millis("OTEL_BSP_EXPORT_TIMEOUT").unwrap_or(RETRY_PERIOD),
+            runtime,
+        })
+    }
+}
 
-impl trace::SpanExporter for CountingExporter {
+impl trace::SpanExporter for SpanSender {
+    /// Fails only if the time is up. The sender logs and counts all other failures.
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        let exported = self.0.export(batch).await;
-        exported.inspect_err(|_| otlp_failure::record())
+        let resource_spans = group_spans_by_resource_and_scope(batch, &self.resource);
+        let request = ExportTraceServiceRequest { resource_spans };
+        // At the exit, the SDK limits the wait for this thread.
+        let never = CancellationToken::new();
+        let sender = &mut *self.sender.lock();
+        let send = async { while sender.send(request.clone(), &never).await == Delivery::Retry {} };
+        let _guard = self.runtime.enter();
+        let send = tokio::time::timeout(self.retry_period, send);
+        self.runtime.block_on(send).map_err(|_elapsed| {
+            otlp_failure::record();
+            OTelSdkError::Timeout(self.retry_period)
+        })
     }
+}
 
-    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
-        self.0.shutdown_with_timeout(timeout)
-    }
-
-    fn set_resource(&mut self, resource: &Resource) {
-        self.0.set_resource(resource);
+/// Without the fields, because the headers may be secrets.
+impl fmt::Debug for SpanSender {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("SpanSender")
     }
 }

@@ -45,7 +45,7 @@ struct Tracing {
 }
 
 /// Creates the layer that exports spans, if the environment variables enable it. Fails with a text if the variables are
-/// invalid. Must be called within a tokio runtime.
+/// invalid. Must not be called from async code, because the exporter has a runtime of its own.
 pub(crate) fn export_layer<S>(
     resource: &Resource,
 ) -> Result<Option<impl Layer<S> + Send + Sync + 'static>, String>

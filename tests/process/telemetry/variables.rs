@@ -1,11 +1,12 @@
 //! Each `OTEL_` variable of the specification is honoured, or named in a warning at the start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use axum::http::{HeaderMap, Uri};
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use serde_json::{Value, json};
 use sidelock::telemetry::names;
-use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::cluster::wait::{in_time, until};
 
 use crate::collector::{Collector, text};
 use crate::processes::{Processes, waiting};
@@ -209,5 +210,51 @@ async fn export_timeouts_limit_the_wait_for_a_silent_collector() {
             processes.log().contains(warning).then_some(())
         })
         .await;
+    }
+}
+
+#[tokio::test]
+async fn empty_variables_count_as_unset() {
+    for protocol in ["grpc", "http/protobuf"] {
+        let (sender, mut requests) = tokio::sync::mpsc::channel(1_024);
+        let router = axum::Router::new().fallback(move |uri: Uri, headers: HeaderMap| {
+            sender.try_send((uri.path().to_owned(), headers)).ok();
+            std::future::ready(())
+        });
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let server = tonic::transport::Server::builder()
+            .accept_http1(true)
+            .add_routes(router.into());
+        tokio::spawn(
+            server.serve_with_incoming(tonic::transport::server::TcpIncoming::from(listener)),
+        );
+        let variables = environment(true);
+        let mut env: BTreeMap<_, _> = variables
+            .iter()
+            .map(|(name, _)| (name.as_str(), ""))
+            .collect();
+        env.extend([
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
+            ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", ""),
+            ("OTEL_EXPORTER_OTLP_PROTOCOL", protocol),
+            ("OTEL_EXPORTER_OTLP_HEADERS", "api-key=7"),
+            ("OTEL_LOGS_EXPORTER", "otlp"),
+            ("OTEL_BSP_SCHEDULE_DELAY", "50"),
+            ("OTEL_METRIC_EXPORT_INTERVAL", "200"),
+        ]);
+        let mut processes = Processes::start(&Vec::from_iter(env)).await;
+        let url = processes.sidecar("pod").await;
+        contend(&processes, &url).await;
+        let mut signals = BTreeSet::new();
+        in_time(async {
+            while signals.len() < 3 {
+                let (path, headers) = requests.recv().await.unwrap();
+                assert!(headers.get("api-key").is_some_and(|it| it == "7"), "{path}");
+                signals.insert(path);
+            }
+        })
+        .await;
+        assert_eq!(named_in_warnings(&processes.log()), BTreeSet::new());
     }
 }

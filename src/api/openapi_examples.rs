@@ -46,10 +46,13 @@ impl Examples {
         }
         for (status, value) in self.answers.get(&id).into_iter().flatten() {
             let response = operation.responses.responses.get_mut(status);
-            if let Some(RefOr::T(response)) = response
-                && let Some(RefOr::T(content)) = response.content.values_mut().next()
-            {
-                content.example = Some(value.clone());
+            let Some(RefOr::T(response)) = response else {
+                continue;
+            };
+            for content in response.content.values_mut() {
+                if let RefOr::T(content) = content {
+                    content.example = Some(value.clone());
+                }
             }
         }
     }

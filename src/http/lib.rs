@@ -6,6 +6,7 @@ pub mod json;
 pub mod json_object;
 pub mod locks;
 pub mod long_poll;
+pub mod metrics;
 pub mod openapi;
 pub mod request;
 pub mod route;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
+use axum::http::HeaderMap;
+use axum::response::Response;
 use tokio::time::{sleep, timeout};
 
 use crate::context::AppState;
@@ -14,10 +14,10 @@ use crate::requests::action_bodies::parse_empty;
 use crate::requests::query::QueryParams;
 use crate::responses::sidecar::{DrainBody, ModeBody, StatusBody};
 use sidelock_http::json::{ACCEPTED, HealthBody, OK, json_response};
+use sidelock_http::metrics::metrics_response;
 use sidelock_http::request::body::read_optional_body;
 use sidelock_sidecar::service::Sidecar;
 use sidelock_sidecar::service::{ModeReason, Unavailable};
-use sidelock_telemetry::metrics::registry::OPENMETRICS_MEDIA_TYPE;
 use sidelock_ui as ui;
 use sidelock_views::problem::Problem;
 
@@ -157,10 +157,13 @@ pub(crate) async fn drain(
 /// `docs/reference/telemetry.md` lists the metrics.
 #[utoipa::path(
     get, path = "/metrics", operation_id = "getMetrics", tag = "sidecar",
-    responses((status = 200, description = "The metrics as OpenMetrics text",
-        content_type = "application/openmetrics-text", body = String)),
+    responses((status = 200, description = "The metrics in the format that `Accept` prefers: OpenMetrics, or Prometheus's text format 0.0.4",
+        content((String = "application/openmetrics-text"), (String = "text/plain")))),
 )]
-pub(crate) async fn get_metrics(State(state): State<Arc<AppState>>) -> Response {
+pub(crate) async fn get_metrics(
+    State(state): State<Arc<AppState>>,
+    headers: HeaderMap,
+) -> Response {
     let text = metrics::collect_metrics(&*state.sidecar).encode_text();
-    ([(header::CONTENT_TYPE, OPENMETRICS_MEDIA_TYPE)], text).into_response()
+    metrics_response(&headers, text)
 }

@@ -1,8 +1,8 @@
 //! Routes for probes and scrapers.
 
 use axum::extract::State;
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
+use axum::http::HeaderMap;
+use axum::response::Response;
 use axum::routing::get;
 use utoipa::OpenApi;
 
@@ -12,8 +12,8 @@ use super::problem::unavailable;
 use crate::raft::history::ROLLBACK_ADVICE;
 use crate::raft::status::LogProgress;
 use sidelock_http::json::{HealthBody, OK, json_response};
+use sidelock_http::metrics::metrics_response;
 use sidelock_http::route::{ResponseFormat, Route};
-use sidelock_telemetry::metrics::registry::OPENMETRICS_MEDIA_TYPE;
 use sidelock_views::problem::{Problem, ProblemCode};
 
 pub(super) fn routes() -> Vec<Route<AdminContext>> {
@@ -91,10 +91,11 @@ fn find_obstacle(admin: &AdminContext) -> Option<&'static str> {
 /// `docs/reference/telemetry.md` lists the metrics.
 #[utoipa::path(
     get, path = "/metrics", operation_id = "getMetrics", tag = "node",
-    responses((status = 200, description = "The metrics as OpenMetrics text", content_type = "application/openmetrics-text", body = String)),
+    responses((status = 200, description = "The metrics in the format that `Accept` prefers: OpenMetrics, or Prometheus's text format 0.0.4",
+        content((String = "application/openmetrics-text"), (String = "text/plain")))),
 )]
-async fn scrape(State(admin): AdminState) -> Response {
+async fn scrape(State(admin): AdminState, headers: HeaderMap) -> Response {
     admin.metrics_collector.sample_disk().await;
     let text = admin.metrics_collector.collect().encode_text();
-    ([(header::CONTENT_TYPE, OPENMETRICS_MEDIA_TYPE)], text).into_response()
+    metrics_response(&headers, text)
 }

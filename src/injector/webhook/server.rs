@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Router, middleware};
@@ -22,12 +22,13 @@ use crate::kubernetes_version::KubernetesVersion;
 use crate::settings::{CaSource, Settings};
 use crate::{admission, istio_template};
 use sidelock_config::limits;
+use sidelock_http::metrics::metrics_response;
 use sidelock_http::request::body::collect_body;
 use sidelock_http::server::{Server, ServerLimits, ServerTls, method_not_allowed, render_problems};
 use sidelock_platform::file_descriptors;
 use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_telemetry::metrics::metrics_push;
-use sidelock_telemetry::metrics::registry::{OPENMETRICS_MEDIA_TYPE, OptionalGauge, Registry};
+use sidelock_telemetry::metrics::registry::{OptionalGauge, Registry};
 use sidelock_tls::chain;
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -177,12 +178,8 @@ async fn istio_values(State(state): State<Arc<AppState>>) -> Response {
     ([(header::CONTENT_TYPE, "application/yaml")], values).into_response()
 }
 
-async fn get_metrics(State(state): State<Arc<AppState>>) -> Response {
-    (
-        [(header::CONTENT_TYPE, OPENMETRICS_MEDIA_TYPE)],
-        state.current_metrics().encode_text(),
-    )
-        .into_response()
+async fn get_metrics(State(state): State<Arc<AppState>>, headers: HeaderMap) -> Response {
+    metrics_response(&headers, state.current_metrics().encode_text())
 }
 
 async fn inject(State(state): State<Arc<AppState>>, request: Request) -> Result<Response, Problem> {

@@ -18,10 +18,6 @@ use crate::names;
 use crate::otlp::{otlp_failure, variables};
 use sidelock_platform::clock::system_time;
 
-/// The media type of [`Registry::encode_text`].
-pub const OPENMETRICS_MEDIA_TYPE: &str =
-    "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
 /// Upper bounds of the buckets for times, in seconds: from a local grant to a very long wait.
 const SECONDS_BUCKETS: [f64; 18] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
@@ -129,7 +125,7 @@ impl Registry {
         info.get_or_create(&VersionLabels { version }).set(1);
     }
 
-    /// The metrics for Prometheus.
+    /// The metrics in the OpenMetrics text format.
     pub fn encode_text(&self) -> String {
         let mut out = String::new();
         text::encode(&mut out, self.refresh()).expect("writing to a String cannot fail");

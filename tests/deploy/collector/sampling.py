@@ -63,7 +63,8 @@ class Scenario:
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
             list(pool.map(lambda sidecar: Claim(sidecar, "busy", None).release(), [self.one, self.two] * 100))
         self.views += self.read_all("/v1/history?limit=1000") + self.read_all("/v1/contention")
-        self.scrapes = {it.name: exchange(it.http, "GET", "/metrics", tls=it.tls and it.tls.context())[1]
+        accept = [("accept", "application/openmetrics-text")]
+        self.scrapes = {it.name: exchange(it.http, "GET", "/metrics", None, accept, tls=it.tls and it.tls.context())[1]
                         for it in (self.one, self.two, self.node)}
 
     def read_all(self, path: str) -> list[dict]:

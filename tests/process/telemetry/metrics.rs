@@ -114,6 +114,25 @@ async fn wait_times_have_trace_ids_as_exemplars() {
         text.contains("# {trace_id=\"0af7651916cd43dd8448eb211c80319c\"}"),
         "{text}"
     );
+    for url in [
+        format!("{url}/metrics"),
+        processes.cluster.url(1, "/metrics"),
+    ] {
+        for (accept, media_type, counter) in [
+            (
+                "text/plain",
+                "text/plain; version=0.0.4",
+                "sidelock_panics_total",
+            ),
+            ("*/*", "application/openmetrics-text", "sidelock_panics"),
+        ] {
+            let (content_type, text) = processes.negotiate(&url, accept).await;
+            assert!(content_type.starts_with(media_type), "{content_type}");
+            assert!(reported(&text).contains(counter), "{text}");
+            assert!(!text.contains("trace_id"), "{text}");
+            assert_eq!(text.ends_with("# EOF\n"), accept == "*/*");
+        }
+    }
     let points = collector
         .until("the wait", |collector| {
             let wait = collector.metric("sidelock-sidecar", "sidelock_wait_seconds")?;

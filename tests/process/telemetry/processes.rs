@@ -56,9 +56,19 @@ impl Processes {
         self.client.get(url).send().await?.json().await
     }
 
+    /// Metrics come with their exemplars.
     pub async fn text(&self, url: &str) -> String {
-        let answer = self.client.get(url).send().await.expect("an answer");
-        answer.text().await.expect("text")
+        self.negotiate(url, "application/openmetrics-text, */*")
+            .await
+            .1
+    }
+
+    /// Returns the content type and the body.
+    pub async fn negotiate(&self, url: &str, accept: &str) -> (String, String) {
+        let answer = self.client.get(url).header("accept", accept).send().await;
+        let answer = answer.expect("an answer");
+        let content_type = answer.headers()["content-type"].to_str().expect("ASCII");
+        (content_type.to_owned(), answer.text().await.expect("text"))
     }
 
     /// Reads a page until it is as expected.

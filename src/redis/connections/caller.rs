@@ -68,6 +68,8 @@ impl OwnClaims {
 
 /// More of a client's name is not shown.
 const OWNER_NAME_CHARS_MAX: usize = 64;
+/// The magic number and version of Java's serialization, which Spring's `RedisTemplate` applies to keys by default.
+const JAVA_OBJECT_START: &[u8] = b"\xac\xed\x00\x05";
 
 impl Caller {
     /// See [`CommandSpan::record_outcome`].
@@ -122,6 +124,11 @@ impl Caller {
             let key = String::from_utf8_lossy(key);
             Reply::error(format_args!("{key:?} {INVALID_NAME}: the name {error}"))
         };
+        if key.starts_with(JAVA_OBJECT_START) {
+            return Err(invalid(
+                &"is a serialized Java object; set the key serializer of RedisTemplate to StringRedisSerializer",
+            ));
+        }
         let text = std::str::from_utf8(key).map_err(|_| invalid(&"must be UTF-8"))?;
         let name = match self.prefix.is_empty() {
             true => LockName::parse(text),
@@ -134,4 +141,21 @@ impl Caller {
 /// The id of a claim that a Redis client makes.
 fn claim_id(random: u128) -> ClaimId {
     ClaimId::parse(&format!("redis-{random:032x}")).expect("the text is short")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_a_serialized_java_key_names_the_key_serializer() {
+        let Err(Reply::Error(text)) = Caller::default().lock_name(b"\xac\xed\x00\x05t\x00\x01a")
+        else {
+            panic!("the key is accepted");
+        };
+        assert!(
+            text.contains(INVALID_NAME) && text.contains("key serializer"),
+            "{text}"
+        );
+    }
 }

@@ -23,7 +23,8 @@ use crate::protocol::arguments::unknown_subcommand;
 use crate::protocol::reply::{Reply, Version};
 use crate::protocol::request::{Request, request_bytes};
 use crate::reports::command_span::CommandSpan;
-use crate::reports::{refusals, reply_recorder};
+use crate::reports::refusals::{self, Refusal};
+use crate::reports::{client_modes, reply_recorder};
 use crate::transactions::executor::{Abort, Executor};
 use crate::transactions::step::{Step, named_locks};
 use crate::waiting::blocking;
@@ -192,8 +193,14 @@ impl Connection {
         }
         reply_recorder::count(&self.executor, "unknown", &error);
         let name = refusals::unsupported_name(&request[0]);
-        let reports = &self.executor.refusals;
-        reports.inspect(name, self.caller.label(), &error);
+        let error = client_modes::error_for(name).unwrap_or(error);
+        let (reports, client) = (&self.executor.refusals, self.caller.label());
+        if client_modes::needs_mode(name, &request[1..], client.library) {
+            let detail = "the client is in Cluster or Sentinel mode";
+            reports.report(Refusal::WrongMode, name, client, detail);
+        } else {
+            reports.inspect(name, client, &error);
+        }
         error
     }
 

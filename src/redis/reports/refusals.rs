@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::client_modes;
 use crate::protocol::reply::Reply;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_sidecar::service::Sidecar;
@@ -43,6 +44,8 @@ pub enum Refusal {
     Unsupported,
     /// See [`PROBES`].
     Probe,
+    /// See [`client_modes`].
+    WrongMode,
     Overwrite,
     ValueTooLarge,
     TtlTooLong,
@@ -78,6 +81,7 @@ impl Refusal {
         match self {
             Self::Unsupported => "unsupported",
             Self::Probe => "probe",
+            Self::WrongMode => "wrong_mode",
             Self::Overwrite => "overwrite",
             Self::ValueTooLarge => "value_too_large",
             Self::TtlTooLong => "ttl_too_long",
@@ -95,13 +99,15 @@ impl Refusal {
             Self::Probe => {
                 "none: libraries try this command when they connect, and work without it"
             }
+            Self::WrongMode => client_modes::REMEDY,
             Self::Overwrite => {
                 "if this is a cache, it now serves the old value: keep it on Redis, and give locks a client of their own"
             }
             Self::ValueTooLarge => "use a short value for a lock, and keep caches on Redis",
             Self::TtlTooLong => "use a shorter TTL and renew it, and keep caches on Redis",
             Self::InvalidName => {
-                "name locks with 1 to 512 bytes of UTF-8 without control characters"
+                "name locks with 1 to 512 bytes of UTF-8 without control characters; with Spring's RedisTemplate, set the key \
+                 serializer to StringRedisSerializer"
             }
             Self::OwnValue => {
                 "if this is Redlock with several addresses of one cluster, it never gets a majority: give it one address"

@@ -18,7 +18,7 @@ async fn each_kind_of_refusal_is_counted_by_command_and_logged_with_a_rate_limit
     let first = ["SET", "price", "hush-1"];
     in_time(async { while redis_call(&address, &first).await != "+OK" {} }).await;
     let large = "hush".repeat(2_000);
-    let refused: [(&str, &str, &[&str]); 9] = [
+    let refused: [(&str, &str, &[&str]); 13] = [
         ("SET", "overwrite", &["SET", "price", "hush-2"]),
         ("SETEX", "value_too_large", &["SETEX", "page", "9", &large]),
         ("SET", "ttl_too_long", &["SET", "a", "hush", "EX", "604800"]),
@@ -32,10 +32,20 @@ async fn each_kind_of_refusal_is_counted_by_command_and_logged_with_a_rate_limit
             &["SUBSCRIBE", "__Booksleeve_MasterChanged"],
         ),
         ("CONFIG", "probe", &["CONFIG", "GET", "timeout"]),
+        ("CLUSTER", "probe", &["CLUSTER", "NODES"]),
+        ("SENTINEL", "probe", &["SENTINEL", "MASTERS"]),
+        ("CLUSTER", "wrong_mode", &["cluster", "slots"]),
+        (
+            "SENTINEL",
+            "wrong_mode",
+            &["SENTINEL", "get-master-addr-by-name", "main"],
+        ),
     ];
-    for (_, _, request) in refused.iter().cycle().take(10 * refused.len()) {
+    for (command, _, request) in refused.iter().cycle().take(10 * refused.len()) {
         let reply = redis_call(&address, request).await;
         assert!(reply.starts_with("-ERR"), "{request:?}: {reply}");
+        let is_about_mode = ["CLUSTER", "SENTINEL"].contains(command);
+        assert_eq!(reply.contains("standalone"), is_about_mode, "{reply}");
     }
     // Redlock asks all its servers within a second. A stalled test tries again.
     let counted = async || processes.text(&format!("{url}/metrics")).await;

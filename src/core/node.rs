@@ -136,7 +136,7 @@ impl CoreNode {
             ),
             shutdown_token: shutdown_token.clone(),
             page_permits: Arc::new(Semaphore::new(limits::LIVE_PAGES_MAX)),
-            policy_changes: Arc::default(),
+            rule_changes: Arc::default(),
             backup_permit: Arc::new(Semaphore::new(1)),
         };
         let services = GrpcServices {

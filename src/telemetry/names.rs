@@ -58,7 +58,7 @@ pub const METRICS: &[Metric] = &[
     metric(Both, "sidelock_export_failures", Counter, &[], "Exports of traces, metrics or log records that did not reach the collector, or that it refused"),
     metric(Sidecar, "sidelock_http_requests", Counter, &["route", "method", "status"], "Requests that the local API answered"),
     metric(Sidecar, "sidelock_redis_commands", Counter, &["command", "outcome"], "Commands of Redis clients, by what they returned: ok, null or error"),
-    metric(Sidecar, "sidelock_redis_refusals", Counter, &["command", "reason"], "Redis commands that the sidecar refused. The reason is `unsupported`, `overwrite`, `value_too_large`, `ttl_too_long`, `invalid_name`, `own_value` or `probe`; a probe is harmless"),
+    metric(Sidecar, "sidelock_redis_refusals", Counter, &["command", "reason"], "Redis commands that the sidecar refused. The reason is `unsupported`, `overwrite`, `value_too_large`, `ttl_too_long`, `invalid_name`, `own_value`, `wrong_mode` or `probe`; a probe is harmless"),
     metric(Sidecar, "sidelock_decisions", Counter, &["outcome"], "Claims by outcome: granted, refused, failed (no decision was possible) or late (decided more than 1 s after the wait ended)"),
     metric(Sidecar, "sidelock_grants", Counter, &[], "Claims that were granted in the response to their request. Excludes claims with the field `queue` that were granted later"),
     metric(Sidecar, "sidelock_local_grants", Counter, &[], "Claims that the sidecar granted under a delegation, without calling the cluster"),
@@ -216,10 +216,14 @@ attributes! {
     AUDIT_CALLER = "lock.audit.caller", "string", "audit records", "Verified identity of the caller";
     AUDIT_ADDRESS = "lock.audit.address", "string", "audit records", "IP address and port from which the request came";
     AUDIT_VIA = "lock.audit.via", "string", "audit records", "The sidecar or node that passed the request on";
-    AUDIT_ACTION = "lock.audit.action", "string", "audit records", "Method and route";
-    AUDIT_OBJECT = "lock.audit.object", "string", "audit records", "The lock, prefix, slot or verb in the path";
+    AUDIT_ACTION = "lock.audit.action", "string", "audit records", "Method and route, or a change such as `policy deleted`";
+    AUDIT_OBJECT = "lock.audit.object", "string", "audit records", "The lock, claim, prefix, slot or verb that the action is about";
     AUDIT_QUERY = "lock.audit.query", "string", "audit records", "Query string of the request";
     AUDIT_BODY = "lock.audit.body", "string", "audit records", "Start of the JSON body of the request";
+    AUDIT_BEFORE = "lock.audit.before", "string", "audit records", "The policy or closure before a change, as JSON";
+    AUDIT_AFTER = "lock.audit.after", "string", "audit records", "The policy or closure after a change, as JSON";
+    AUDIT_LOCKS = "lock.audit.locks", "string", "audit records", "The locks of the claim that a vote is about, as a JSON array";
+    AUDIT_CLAIMANT = "lock.audit.claimant", "string", "audit records", "The identity that requested that claim";
     AUDIT_RESULT = "lock.audit.result", "string", "audit records", "succeeded, denied, failed, redirected or unknown";
     AUDIT_DETAIL = "lock.audit.detail", "string", "audit records", "Why the action has not succeeded";
 }

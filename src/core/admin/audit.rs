@@ -42,6 +42,8 @@ pub(super) async fn record_actions(
     }
     let parameters = request.extract_parts::<RawPathParams>().await.ok();
     let action = describe(&api.admin, &request, route, parameters.as_ref());
+    // For the records of `rule_changes.rs`.
+    request.extensions_mut().insert(action.clone());
     let action = PendingAction::begin(action);
     request.extensions_mut().insert(action.body().clone());
     let ends_with_caller = request.method().is_safe() || CANCELLABLE_ROUTES.contains(&route);
@@ -113,6 +115,10 @@ fn result_of(response: &Response) -> (ActionResult, String) {
             status => (ActionResult::Failed, status.to_string()),
         };
     };
+    result_of_problem(problem)
+}
+
+pub(super) fn result_of_problem(problem: &Problem) -> (ActionResult, String) {
     let result = match problem.code() {
         ProblemCode::Forbidden | ProblemCode::Unauthorized => ActionResult::Denied,
         ProblemCode::NotLeader | ProblemCode::WrongCluster => ActionResult::Redirected,

@@ -14,6 +14,7 @@ use utoipa::OpenApi;
 use super::authorization::{AdminRequest, authorize_change, operator_name};
 use super::consistent_read::{ALL_LOCKS, ConsistentRead};
 use super::context::{AdminContext, AdminState};
+use super::rule_changes::RuleEditor;
 use crate::auth::rules::Right;
 use crate::reads::table_reader::copy_closures;
 use sidelock_http::closure_bodies::{CloseBody, ClosureBody, ClosureList};
@@ -26,6 +27,7 @@ use sidelock_http::route::{ResponseFormat, Route};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, Command};
 use sidelock_table::version::Feature;
+use sidelock_telemetry::logging::audit::OperatorAction;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -78,6 +80,7 @@ pub(super) async fn list_closures(request: AdminRequest) -> Result<Response, Pro
 )]
 async fn close(
     State(admin): AdminState,
+    Extension(action): Extension<OperatorAction>,
     caller: Option<Extension<ConnectionInfo>>,
     headers: HeaderMap,
     body: Bytes,
@@ -104,7 +107,7 @@ async fn close(
         let text = format!("{CLOSURES_MAX} prefixes are closed already; open some first");
         return Err(Problem::invalid(text));
     }
-    set_closure(&admin, &prefix, Some(closure.clone())).await?;
+    set_closure(&admin, action, &prefix, Some(closure.clone())).await?;
     Ok(json_response(
         CREATED,
         &ClosureBody::from(&(prefix, closure)),
@@ -121,6 +124,7 @@ async fn close(
 )]
 async fn open(
     State(admin): AdminState,
+    Extension(action): Extension<OperatorAction>,
     caller: Option<Extension<ConnectionInfo>>,
     uri: Uri,
 ) -> Result<Response, Problem> {
@@ -131,16 +135,18 @@ async fn open(
         let text = format!("the prefix {prefix:?} is not closed");
         return Err(Problem::new(ProblemCode::NotFound, text));
     }
-    set_closure(&admin, &prefix.into(), None).await?;
+    set_closure(&admin, action, &prefix.into(), None).await?;
     Ok(NO_CONTENT.into_response())
 }
 
 async fn set_closure(
     admin: &AdminContext,
+    action: OperatorAction,
     prefix: &Arc<str>,
     closure: Option<Closure>,
 ) -> Result<(), Problem> {
     let prefix = prefix.clone();
     let command = Command::SetClosure { prefix, closure };
-    admin.propose(command).await.map(drop)
+    let editor = RuleEditor::begin(admin, action).await?;
+    editor.commit(vec![command]).await.map(drop)
 }

@@ -36,8 +36,17 @@ pub struct AdminContext {
     pub page_permits: Arc<Semaphore>,
     /// A node writes one backup at a time.
     pub backup_permit: Arc<Semaphore>,
-    /// Held while policies change, because the commands of a change can depend on the present policies.
-    pub policy_changes: Arc<Mutex<()>>,
+    /// Held while policies or closures change, because the commands and the audit records depend on the present ones.
+    pub rule_changes: Arc<Mutex<LastRuleChange>>,
+}
+
+/// What this node knows about its last change of policies or closures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum LastRuleChange {
+    #[default]
+    Settled,
+    /// Its log entry may still be applied.
+    InDoubt,
 }
 
 /// The state of a server that replays a backup.

@@ -20,4 +20,5 @@ pub mod problem;
 pub mod replay;
 pub mod router;
 mod routing;
+mod rule_changes;
 mod ui;

@@ -11,6 +11,7 @@ use utoipa::OpenApi;
 
 use super::authorization::{authorize_and_parse, authorize_change};
 use super::context::{AdminContext, AdminState};
+use super::rule_changes::RuleEditor;
 use crate::auth::rules::Right;
 use crate::reads::table_reader::TableReader;
 use sidelock_http::json::NO_CONTENT;
@@ -21,6 +22,7 @@ use sidelock_table::apply::policy_set::single_changes;
 use sidelock_table::command::{Command, Policy};
 use sidelock_table::reply::Reply;
 use sidelock_table::version::Feature;
+use sidelock_telemetry::logging::audit::OperatorAction;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_views::policies::{PolicyBody, PolicyList, PolicyReplacement};
 use sidelock_views::problem::Problem;
@@ -59,6 +61,7 @@ pub(super) struct Operations;
 )]
 async fn put_policy(
     State(admin): AdminState,
+    Extension(action): Extension<OperatorAction>,
     caller: Option<Extension<ConnectionInfo>>,
     uri: Uri,
     headers: HeaderMap,
@@ -69,7 +72,7 @@ async fn put_policy(
     let body: PolicyBody = authorize_and_parse(&admin, caller.as_deref(), right, &headers, &body)?;
     let policy = body.to_policy(&prefix).map_err(Problem::invalid)?;
     log_warnings(&body, &prefix);
-    set_policy(&admin, &prefix, Some(policy)).await
+    set_policy(&admin, action, &prefix, Some(policy)).await
 }
 
 /// Callers without the command `sidelock policies` get no warning of their own.
@@ -89,6 +92,7 @@ fn log_warnings(policy: &PolicyBody, prefix: &str) {
 )]
 async fn delete_policy(
     State(admin): AdminState,
+    Extension(action): Extension<OperatorAction>,
     caller: Option<Extension<ConnectionInfo>>,
     uri: Uri,
 ) -> Result<Response, Problem> {
@@ -98,17 +102,18 @@ async fn delete_policy(
     if !known.contains_key(prefix.as_str()) {
         return Err(no_policy(&prefix));
     }
-    set_policy(&admin, &prefix, None).await
+    set_policy(&admin, action, &prefix, None).await
 }
 
 async fn set_policy(
     admin: &AdminContext,
+    action: OperatorAction,
     prefix: &str,
     policy: Option<Policy>,
 ) -> Result<Response, Problem> {
     let prefix = prefix.into();
-    let _guard = admin.policy_changes.lock().await;
-    propose_changes(admin, vec![Command::SetPolicy { prefix, policy }]).await
+    let editor = RuleEditor::begin(admin, action).await?;
+    propose_changes(editor, vec![Command::SetPolicy { prefix, policy }]).await
 }
 
 /// Replace all policies
@@ -121,6 +126,7 @@ async fn set_policy(
 )]
 async fn replace_policies(
     State(admin): AdminState,
+    Extension(action): Extension<OperatorAction>,
     caller: Option<Extension<ConnectionInfo>>,
     uri: Uri,
     headers: HeaderMap,
@@ -130,12 +136,12 @@ async fn replace_policies(
     let PolicyReplacement { items } =
         authorize_and_parse(&admin, caller.as_deref(), right, &headers, &body)?;
     QueryParams::parse(&uri, &[])?;
-    let _guard = admin.policy_changes.lock().await;
+    let editor = RuleEditor::begin(&admin, action).await?;
     let reader = admin.confirmed_table().await?.reader().clone();
     // The checks of a large set would hold up the other tasks of this thread.
     let planned = spawn_blocking(move || replacement_commands(&reader, &PolicyList { items }));
     let commands = planned.await.expect("checking policies does not panic");
-    propose_changes(&admin, commands.map_err(Problem::invalid)?).await
+    propose_changes(editor, commands.map_err(Problem::invalid)?).await
 }
 
 fn replacement_commands(reader: &TableReader, wanted: &PolicyList) -> Result<Vec<Command>, String> {
@@ -152,10 +158,10 @@ fn replacement_commands(reader: &TableReader, wanted: &PolicyList) -> Result<Vec
 }
 
 async fn propose_changes(
-    admin: &AdminContext,
+    editor: RuleEditor<'_>,
     commands: Vec<Command>,
 ) -> Result<Response, Problem> {
-    for reply in admin.propose_entry(commands).await? {
+    for reply in editor.commit(commands).await? {
         match reply {
             Reply::PolicySet(Ok(())) => {}
             Reply::PolicySet(Err(error)) => return Err(Problem::invalid(error.to_string())),

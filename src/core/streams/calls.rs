@@ -1,20 +1,20 @@
 //! Carries out the calls of a sidecar's stream: requests about durable claims, and breaks. Only the leader can.
 
-use serde_json::json;
-
+use super::call_records::{BreakRecord, VoteRecord};
 use crate::auth::access::Rights;
 use crate::auth::redact;
 use crate::auth::rules::Right;
 use crate::entries::proposer::{RequestFailure, RequestOrigin};
 use crate::raft::group::ProposeError;
-use crate::reads::replies::{ReplyResult, read_error, reply_message};
+use crate::reads::replies::{ReplyResult, error_reply, read_error, reply_message};
 use crate::reads::table_reader::moved_lock;
 use crate::replica::replicated_table::ReplicatedTable;
 use sidelock_leader::requests::call::{Call, Caller, Progress, Step};
-use sidelock_table::command::{BreakLock, Command};
+use sidelock_table::Table;
+use sidelock_table::command::{BreakLock, Command, ConsentVote};
 use sidelock_table::id::LockName;
 use sidelock_table::reply::{BreakReply, DurableReply, Reply as TableReply};
-use sidelock_telemetry::logging::audit::{self, ActionResult, OperatorAction, PendingAction};
+use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::v1;
 use sidelock_wire::v1::query_reply::Reply;
 
@@ -30,7 +30,34 @@ impl CallHandler {
         id: u64,
         request: v1::DurableRequest,
     ) -> v1::QueryReply {
-        let result = self.follow_plan(request).await.map(|reply| {
+        let result = match DurableRequest::try_from(request) {
+            Ok(DurableRequest::Vote(vote)) => {
+                // The vote goes on if the sidecar disconnects, so that the record has its result.
+                let answer = tokio::spawn(self.answer_vote(id, vote)).await;
+                return answer.unwrap_or_else(|_stopped| error_reply(id, v1::QueryError::NoQuorum));
+            }
+            Ok(request) => self.follow_plan(request, |_| {}).await,
+            Err(_) => Err(v1::QueryError::Invalid),
+        };
+        self.durable_message(id, result)
+    }
+
+    async fn answer_vote(self, id: u64, vote: ConsentVote) -> v1::QueryReply {
+        let mut record = VoteRecord::begin(&vote, &self.caller);
+        let request = DurableRequest::Vote(vote);
+        let result = self
+            .follow_plan(request, |table| record.look_up_claim(table))
+            .await;
+        record.finish(&result);
+        self.durable_message(id, result)
+    }
+
+    fn durable_message(
+        &self,
+        id: u64,
+        result: Result<DurableReply, v1::QueryError>,
+    ) -> v1::QueryReply {
+        let result = result.map(|reply| {
             if let DurableReply::Refused(refusal) = &reply {
                 self.table.telemetry().record_refusal(refusal);
             }
@@ -41,17 +68,18 @@ impl CallHandler {
         reply_message(id, result, None)
     }
 
-    /// Takes the steps that the pure leader asks for.
+    /// Takes the steps that the pure leader asks for. `observe` sees the table from which each step is planned.
     async fn follow_plan(
         &self,
-        request: v1::DurableRequest,
+        request: DurableRequest,
+        mut observe: impl FnMut(&Table),
     ) -> Result<DurableReply, v1::QueryError> {
         let reader = self.table.reader();
-        let request = request.try_into().map_err(|_| v1::QueryError::Invalid)?;
         let (mut call, mut progress) = (Call::new(reader.now(), request), Progress::Arrived);
         loop {
             let mut watch = None;
             let step = reader.read(|table| {
+                observe(table);
                 let mut leader = self.table.dispatcher().leader();
                 let step = leader.plan(reader.now(), table, &self.caller, &mut call, progress);
                 if let Step::Wait(wait) = &step {
@@ -77,10 +105,9 @@ impl CallHandler {
     }
 
     pub(super) async fn answer_break(self, id: u64, request: v1::BreakLock) -> v1::QueryReply {
-        let action = audited_break(&request, &self.caller);
+        let record = BreakRecord::begin(&request, &self.caller);
         let result = self.break_lock(request).await;
-        let (outcome, detail) = break_outcome(&result);
-        action.finish(outcome, detail);
+        record.finish(&result);
         reply_message(id, result, None)
     }
 
@@ -111,35 +138,6 @@ impl CallHandler {
                 Err(error) => Err(proposal_error(&error)),
             };
         }
-    }
-}
-
-/// The record looks like that of the same request at the node's own port.
-fn audited_break(request: &v1::BreakLock, caller: &Caller<Rights>) -> PendingAction {
-    let action = PendingAction::begin(OperatorAction {
-        caller: caller.rights.identity().cloned(),
-        via: Some(format!("sidecar {}", caller.name)),
-        action: audit::BREAK_ACTION.to_owned(),
-        object: Some(request.name.clone()),
-        ..OperatorAction::default()
-    });
-    let body = json!({"force": request.force, "reason": request.reason});
-    action.body().fill(body.to_string().as_bytes());
-    action
-}
-
-fn break_outcome(result: &ReplyResult) -> (ActionResult, &'static str) {
-    match result {
-        Ok(Reply::Moved(_)) => (ActionResult::Redirected, "another cluster serves the lock"),
-        Ok(_) => (ActionResult::Succeeded, ""),
-        Err(v1::QueryError::Forbidden) => (
-            ActionResult::Denied,
-            "the node accepts no breaks from sidecars, or no access rule allows this one",
-        ),
-        Err(v1::QueryError::NotLeader) => (ActionResult::Redirected, "this node does not lead"),
-        Err(v1::QueryError::NoQuorum) => (ActionResult::Unknown, "not confirmed in time"),
-        Err(v1::QueryError::Invalid) => (ActionResult::Failed, "the lock name is invalid"),
-        Err(_) => (ActionResult::Failed, "this node is overloaded"),
     }
 }
 

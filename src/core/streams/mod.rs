@@ -1,5 +1,6 @@
 //! The gRPC streams of sidecars: their frames, sessions and calls.
 
+mod call_records;
 mod calls;
 mod lost_rights;
 mod policy_sender;

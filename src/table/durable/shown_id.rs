@@ -13,6 +13,16 @@ impl ClaimId {
         text.replace(self.as_str(), &format!("{}~", self.shown_part()))
     }
 
+    /// Whether this id has the form in which others see a claim, or vote on it.
+    pub fn has_shown_form(&self) -> bool {
+        self.as_str()
+            .rsplit_once('~')
+            .is_some_and(|(part, numbers)| {
+                part.len() <= SHOWN_ID_CHARS
+                    && numbers.split('.').all(|it| it.parse::<u64>().is_ok())
+            })
+    }
+
     fn shown_part(&self) -> &str {
         let id = self.as_str();
         &id[..SHOWN_ID_CHARS.min(id.len() / 2)]

@@ -27,12 +27,17 @@ impl Table {
     /// The shown id of the claim that validators know by exactly this id. A leader must look it up before it proposes
     /// [`crate::command::Command::Vote`], which compares only the revision.
     pub fn resolve_vote_id(&self, id: &ClaimId) -> Option<ClaimId> {
+        Some(self.consent_by_vote_id(id)?.summary().info.claim_id)
+    }
+
+    /// The claim that validators know by exactly this id.
+    pub fn consent_by_vote_id(&self, id: &ClaimId) -> Option<&PendingConsent> {
         let (_, numbers) = id.as_str().rsplit_once('~')?;
         let revision: u64 = numbers.split('.').next()?.parse().ok()?;
         let pending = self
             .pending_consents()
             .find(|it| it.claim.durable_revision().0 == revision)?;
         let is_meant = self.consent_for_validators(pending).take.id() == id;
-        is_meant.then(|| pending.summary().info.claim_id)
+        is_meant.then_some(pending)
     }
 }

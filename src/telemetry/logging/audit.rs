@@ -1,4 +1,5 @@
-//! The audit trail: one record for each action of an operator and for each denial of one, in the log and in its export.
+//! The audit trail, in the log and in its export: one record for each action of an operator, each vote, each denial of these, and
+//! each policy or closure that an action changes.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -8,8 +9,10 @@ use std::time::Duration;
 use opentelemetry_proto::tonic::common::v1::AnyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, SeverityNumber};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::log_export::{ExportedRecord, LogExport};
+use super::output;
 use crate::metrics::core_metrics::{CoreMetrics, CountedEvent};
 use crate::names;
 use crate::otlp::otlp_config::BatchLimits;
@@ -25,13 +28,17 @@ pub const BREAK_ACTION: &str = "POST /v1/locks/{name}/break";
 const BODY_EXCERPT_BYTES_MAX: usize = 4_096;
 /// Bytes of each other text that a caller can choose. Every valid lock name fits.
 const TEXT_BYTES_MAX: usize = 1_024;
+/// Bytes of records that wait for the reader of stderr after a change, and again for the collector. Replacing the largest set of
+/// policies with another one writes 2,000 records at once, with 1 MiB of text that escapes can make four times as long.
+const BACKLOG_BYTES_MAX: usize = 8 * 1_024 * 1_024;
 
 /// Like the log itself, the trail belongs to the process.
 static NEXT_SEQUENCE: AtomicI64 = AtomicI64::new(1);
-static EXPORT: OnceLock<Option<LogExport<AuditRecord>>> = OnceLock::new();
+static EXPORT: OnceLock<Option<LogExport<QueuedRecord>>> = OnceLock::new();
+static EXPORT_BYTES: Semaphore = Semaphore::const_new(BACKLOG_BYTES_MAX);
 
 /// Who asks for what.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct OperatorAction {
     /// The verified identity.
     pub caller: Option<Arc<str>>,
@@ -43,6 +50,45 @@ pub struct OperatorAction {
     /// The decoded parameters of the route.
     pub object: Option<String>,
     pub query: Option<String>,
+}
+
+impl OperatorAction {
+    /// Writes a record of its own for a change that this action has made, or may have made.
+    pub fn record_change(&self, change: RuleChange, result: ActionResult, detail: &str) {
+        let verb = match (&change.before, &change.after) {
+            (None, _) => "added",
+            (_, None) => "deleted",
+            _ => "changed",
+        };
+        let mut record = PendingAction::begin(Self {
+            action: format!("{} {verb}", change.kind),
+            object: Some(change.prefix),
+            ..self.clone()
+        });
+        (record.facts.before, record.facts.after) = (change.before, change.after);
+        output::STDERR.allow_burst(BACKLOG_BYTES_MAX);
+        record.finish(result, detail);
+    }
+}
+
+/// The rule of a prefix as JSON, before and after a change. `None`: the prefix has no such rule.
+#[derive(Debug)]
+pub struct RuleChange {
+    /// `policy` or `closure`.
+    pub kind: &'static str,
+    pub prefix: String,
+    pub before: Option<String>,
+    pub after: Option<String>,
+}
+
+/// The fields that come from the lock table. Its limits bound them, and they are never cut: the end of a long list of validators
+/// or locks matters as much as its start.
+#[derive(Default)]
+struct TableFacts {
+    before: Option<String>,
+    after: Option<String>,
+    locks: Option<String>,
+    claimant: Option<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +136,7 @@ impl BodyExcerpt {
 pub struct PendingAction {
     action: OperatorAction,
     body: BodyExcerpt,
+    facts: TableFacts,
     result: ActionResult,
     detail: String,
 }
@@ -99,6 +146,7 @@ impl PendingAction {
         Self {
             action,
             body: BodyExcerpt::default(),
+            facts: TableFacts::default(),
             result: ActionResult::Unknown,
             detail: "the caller has hung up, or the node has stopped".to_owned(),
         }
@@ -106,6 +154,11 @@ impl PendingAction {
 
     pub fn body(&self) -> &BodyExcerpt {
         &self.body
+    }
+
+    /// Describes the claim that a vote is about. `locks` is a JSON array.
+    pub fn set_claim(&mut self, claimant: Arc<str>, locks: String) {
+        (self.facts.claimant, self.facts.locks) = (Some(claimant), Some(locks));
     }
 
     /// `detail` says why the action has not succeeded.
@@ -128,12 +181,16 @@ impl Drop for PendingAction {
             object: short(action.object),
             query: short(action.query),
             body: self.body.0.get().cloned(),
+            facts: std::mem::take(&mut self.facts),
             result: self.result,
             detail: Some(std::mem::take(&mut self.detail)).filter(|text| !text.is_empty()),
         };
         record.log();
         if let Some(Some(export)) = EXPORT.get() {
-            export.add(record);
+            match QueuedRecord::reserve(record) {
+                Some(record) => export.add(record),
+                None => export.count_loss(),
+            }
         }
     }
 }
@@ -161,6 +218,7 @@ struct AuditRecord {
     object: Option<String>,
     query: Option<String>,
     body: Option<String>,
+    facts: TableFacts,
     result: ActionResult,
     detail: Option<String>,
 }
@@ -177,23 +235,18 @@ impl AuditRecord {
             object = self.object.as_deref(),
             query = self.query.as_deref(),
             body = self.body.as_deref(),
+            before = self.facts.before.as_deref(),
+            after = self.facts.after.as_deref(),
+            locks = self.facts.locks.as_deref(),
+            claimant = self.facts.claimant.as_deref(),
             result = self.result.as_str(),
             detail = self.detail.as_deref(),
             "operator action"
         );
     }
-}
 
-impl ExportedRecord for AuditRecord {
-    /// A full queue takes at most some 10 MB.
-    const BATCH_DEFAULTS: BatchLimits = BatchLimits {
-        queue_size: 1_024,
-        batch_size: 256,
-        delay: Duration::from_millis(200),
-    };
-    const LOSS: CountedEvent = CountedEvent::LostAuditRecord;
-
-    fn to_log_record(&self) -> LogRecord {
+    /// The attributes that are texts, with their names.
+    fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let texts = [
             (names::AUDIT_CALLER, self.caller.as_deref()),
             (names::AUDIT_ACTION, Some(self.action.as_str())),
@@ -204,9 +257,18 @@ impl ExportedRecord for AuditRecord {
             (names::AUDIT_QUERY, self.query.as_deref()),
             (names::AUDIT_BODY, self.body.as_deref()),
             (names::AUDIT_DETAIL, self.detail.as_deref()),
+            (names::AUDIT_BEFORE, self.facts.before.as_deref()),
+            (names::AUDIT_AFTER, self.facts.after.as_deref()),
+            (names::AUDIT_LOCKS, self.facts.locks.as_deref()),
+            (names::AUDIT_CLAIMANT, self.facts.claimant.as_deref()),
         ];
-        let texts = texts.into_iter();
-        let texts = texts.filter_map(|(name, text)| Some(text_attribute(name, text?)));
+        texts
+            .into_iter()
+            .filter_map(|(name, text)| Some((name, text?)))
+    }
+
+    fn to_log_record(&self) -> LogRecord {
+        let texts = self.texts().map(|(name, text)| text_attribute(name, text));
         let sequence = attribute(names::AUDIT_SEQUENCE, Value::IntValue(self.sequence));
         let summary = format!("{}: {}", self.action, self.result.as_str());
         LogRecord {
@@ -221,6 +283,43 @@ impl ExportedRecord for AuditRecord {
             attributes: std::iter::once(sequence).chain(texts).collect(),
             ..LogRecord::default()
         }
+    }
+}
+
+/// A record that waits for the collector.
+struct QueuedRecord {
+    record: AuditRecord,
+    _bytes: SemaphorePermit<'static>,
+}
+
+impl QueuedRecord {
+    /// `None` if the backlog has no room for the record.
+    fn reserve(record: AuditRecord) -> Option<Self> {
+        let text_bytes: usize = record.texts().map(|(_, text)| text.len()).sum();
+        let bytes = u32::try_from(size_of::<Self>() + text_bytes).ok()?;
+        let permit = EXPORT_BYTES.try_acquire_many(bytes).ok()?;
+        Some(Self {
+            record,
+            _bytes: permit,
+        })
+    }
+}
+
+impl ExportedRecord for QueuedRecord {
+    const BATCH_DEFAULTS: BatchLimits = BatchLimits {
+        queue_size: 8_192,
+        batch_size: 256,
+        delay: Duration::from_millis(200),
+    };
+    const LOSS: CountedEvent = CountedEvent::LostAuditRecord;
+
+    fn to_log_record(&self) -> LogRecord {
+        self.record.to_log_record()
+    }
+
+    fn has_room() -> bool {
+        // Enough for the largest record.
+        EXPORT_BYTES.available_permits() > BACKLOG_BYTES_MAX / 16
     }
 }
 

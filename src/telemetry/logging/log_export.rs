@@ -27,6 +27,11 @@ pub trait ExportedRecord: Send + Sync + 'static {
     const LOSS: CountedEvent;
 
     fn to_log_record(&self) -> LogRecord;
+
+    /// False if a limit of this kind, other than the length of the queue, is about to refuse records.
+    fn has_room() -> bool {
+        true
+    }
 }
 
 /// Sends the records of a queue. Never ends.
@@ -59,8 +64,12 @@ impl<R: ExportedRecord> LogExport<R> {
 
     pub fn add(&self, record: R) {
         if self.queue.try_send(record).is_err() {
-            self.metrics.count_event(R::LOSS);
+            self.count_loss();
         }
+    }
+
+    pub(super) fn count_loss(&self) {
+        self.metrics.count_event(R::LOSS);
     }
 }
 
@@ -87,7 +96,7 @@ async fn send_records<R: ExportedRecord>(
         let lost = loop {
             match sender.send(request.clone(), &stopping).await {
                 Delivery::Accepted { rejected } => break rejected.min(batch.len()),
-                Delivery::Retry if records.capacity() > 0 => {}
+                Delivery::Retry if records.capacity() > 0 && R::has_room() => {}
                 // With a full queue, newer records would be lost otherwise, and the collector may never accept these.
                 Delivery::Retry | Delivery::Lost => break batch.len(),
             }

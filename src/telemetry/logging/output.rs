@@ -47,6 +47,8 @@ pub struct Output {
 struct LineQueue {
     lines: VecDeque<Box<[u8]>>,
     bytes: usize,
+    /// See [`Output::allow_burst`].
+    burst_bytes: usize,
     /// Whether the writer has taken a line and not finished it.
     is_writing: bool,
     /// Whether a caller has waited in vain since the last write.
@@ -107,6 +109,13 @@ impl Output {
         match self.stream {
             Stream::Stdout => io::stdout().write_all(line).and(io::stdout().flush()),
             Stream::Stderr => io::stderr().write_all(line),
+        }
+    }
+
+    /// Raises the limit of the queue to `bytes` until the reader has caught up.
+    pub(super) fn allow_burst(&self, bytes: usize) {
+        if let Some(queue) = &mut *self.lock() {
+            queue.burst_bytes = bytes;
         }
     }
 
@@ -189,12 +198,15 @@ impl LineQueue {
     fn push(&mut self, line: &[u8]) {
         self.bytes += line.len() + LINE_OVERHEAD_BYTES;
         self.lines.push_back(line.into());
-        self.shrink_to(LOG_QUEUE_BYTES_MAX);
+        self.shrink_to(LOG_QUEUE_BYTES_MAX.max(self.burst_bytes));
     }
 
     fn pop(&mut self) -> Option<Box<[u8]>> {
         let line = self.lines.pop_front()?;
         self.bytes -= line.len() + LINE_OVERHEAD_BYTES;
+        if self.lines.is_empty() {
+            self.burst_bytes = 0;
+        }
         Some(line)
     }
 
@@ -280,6 +292,19 @@ mod tests {
         overfill(output);
         assert!(output.lock().as_ref().unwrap().bytes <= LOG_QUEUE_BYTES_MAX);
         assert_lines_are_whole_and_in_order_or_counted(output, reader);
+    }
+
+    #[test]
+    fn a_burst_has_more_room_until_the_reader_has_caught_up() {
+        let mut queue = LineQueue {
+            burst_bytes: 4 * LOG_QUEUE_BYTES_MAX,
+            ..LineQueue::default()
+        };
+        let line = vec![b'x'; LOG_QUEUE_BYTES_MAX / 2 - LINE_OVERHEAD_BYTES];
+        for kept in [8, 2] {
+            (0..10).for_each(|_| queue.push(&line));
+            assert_eq!(std::iter::from_fn(|| queue.pop()).count(), kept);
+        }
     }
 
     #[test]

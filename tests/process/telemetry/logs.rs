@@ -29,12 +29,24 @@ async fn the_audit_trail_is_exported_as_log_records() {
     let processes = Processes::start(&env).await;
     let policy = json!({"lock_delay_ms": 7});
     processes.set_policy("shop%2F", Some(policy)).await;
-    let is_audit = |name: &str| name == "lock.audit";
-    let exported = |it: &Collector| it.logs().into_iter().find(|it| is_audit(&it.event_name));
-    let record = collector.until("an audit record", exported).await;
+    let items = (0..1_000).map(|it| json!({"prefix": format!("{it}/"), "lock_delay_ms": 1}));
+    for items in [items.collect(), Vec::new()] {
+        let body = json!({ "items": items });
+        processes.cluster.put(1, "/v1/policies", &body).await;
+    }
+    let exported = |it: &Collector| {
+        let mut records = it.logs();
+        records.retain(|it| it.event_name == "lock.audit");
+        (records.len() >= 2 + 1_002 + 1_001).then_some(records)
+    };
+    let records = collector.until("all audit records", exported).await;
+    let rule = Some(r#"{"prefix":"shop/","lock_delay_ms":7}"#.to_owned());
+    assert_eq!(text(&records[0].attributes, names::AUDIT_AFTER), rule);
+    assert_eq!(text(&records[1_002].attributes, names::AUDIT_BEFORE), rule);
+    let record = &records[1];
     assert!(record.time_unix_nano > 0);
     for (name, expected) in [
-        (names::AUDIT_SEQUENCE, "1"),
+        (names::AUDIT_SEQUENCE, "2"),
         (names::AUDIT_ACTION, "PUT /v1/policies/{prefix}"),
         (names::AUDIT_OBJECT, "shop/"),
         (names::AUDIT_BODY, r#"{"lock_delay_ms":7}"#),

@@ -1,7 +1,6 @@
 //! Starts a core node: opens its disk, listens, and spawns its tasks.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,7 +80,7 @@ impl CoreNode {
         let threads = NodeThreads::start().map_err(StartError::Thread)?;
         let runtimes = threads.runtimes();
         let edge_delay = DelayGauge::new(clock.clone());
-        let storage = open_storage(config.data_dir.clone(), &runtimes.apply).await?;
+        let storage = open_storage(&config, &runtimes.apply).await?;
         let metrics = Arc::new(CoreMetrics::default());
         storage.set_metrics(Arc::clone(&metrics));
         audit::start_export(&metrics);
@@ -240,8 +239,11 @@ impl Drop for CoreNode {
 }
 
 /// The storage's threads inherit the priority of `runtime`.
-async fn open_storage(dir: PathBuf, runtime: &Handle) -> Result<Storage, StartError> {
-    let opened = runtime.spawn_blocking(move || Storage::open(&dir)).await;
+async fn open_storage(config: &Config, runtime: &Handle) -> Result<Storage, StartError> {
+    let (dir, sizes) = (config.data_dir.clone(), config.engine_sizes);
+    let opened = runtime
+        .spawn_blocking(move || Storage::open_with_sizes(&dir, sizes))
+        .await;
     Ok(opened.expect("opening the storage does not panic")?)
 }
 

@@ -12,6 +12,7 @@ use super::membership::local_node::LocalNodeConfig;
 use super::raft::group::LogRetention;
 use super::storage::data_dir::Storage;
 use super::storage::error::StorageError;
+use super::storage::rocksdb_engine::EngineSizes;
 use super::timings::RaftTimings;
 use sidelock_leader::history_retention::HistoryRetention;
 
@@ -54,6 +55,7 @@ pub struct Config {
     pub token_floor: Option<u64>,
     pub timings: RaftTimings,
     pub log_retention: LogRetention,
+    pub engine_sizes: EngineSizes,
     pub history: HistoryRetention,
     /// The memory that live claims may use while this node leads, in bytes.
     pub table_quota: Option<u64>,
@@ -84,6 +86,7 @@ impl Config {
             token_floor: None,
             timings: RaftTimings::default(),
             log_retention: LogRetention::default(),
+            engine_sizes: EngineSizes::default(),
             history: HistoryRetention::default(),
             table_quota: None,
         }

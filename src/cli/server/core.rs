@@ -24,6 +24,7 @@ use crate::core::auth::rules::AccessRules;
 use crate::core::backup::restore::RestoreOptions;
 use crate::core::node::{Config, CoreNode, StartError};
 use crate::core::raft::group::LogRetention;
+use crate::core::storage::rocksdb_engine::EngineSizes;
 use crate::core::timings::RaftTimings;
 use crate::leader::history_retention::HistoryRetention;
 use crate::leader::table_quota::default_quota;
@@ -219,6 +220,7 @@ pub async fn run(args: Args) -> CommandResult {
         }),
         timings,
         log_retention: LogRetention::default(),
+        engine_sizes: EngineSizes::default(),
         history: HistoryRetention {
             records: args.history_records,
             age: args.history_age,

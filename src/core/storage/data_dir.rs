@@ -16,7 +16,7 @@ use super::keys;
 use super::log_store::LogStore;
 use super::migration;
 use super::open_disk::OpenDisk;
-use super::rocksdb_engine::RocksDbEngine;
+use super::rocksdb_engine::{EngineSizes, RocksDbEngine};
 use super::snapshot_file::{IncomingSnapshot, SnapshotDir};
 use super::state_machine::{self, AppliedTable, InitialState, StateMachine};
 use super::stored_messages::{put_message, read_message};
@@ -41,7 +41,11 @@ impl Storage {
     /// # Errors
     /// If another process uses the directory, or if anything that is read from it is damaged.
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
-        let engine = Arc::new(RocksDbEngine::open(&dir.join("db"))?);
+        Self::open_with_sizes(dir, EngineSizes::default())
+    }
+
+    pub(crate) fn open_with_sizes(dir: &Path, sizes: EngineSizes) -> Result<Self, StorageError> {
+        let engine = Arc::new(RocksDbEngine::open_with_sizes(&dir.join("db"), sizes)?);
         // A power failure must not remove a new directory, and a vote with it.
         for created in [Some(dir), dir.parent()].into_iter().flatten() {
             let path = if created.as_os_str().is_empty() {

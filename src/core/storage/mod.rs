@@ -21,6 +21,7 @@ pub mod state_machine;
 mod state_write;
 pub(crate) mod stored_messages;
 pub(crate) mod stored_table;
+mod text_log;
 pub mod vote_sync;
 mod wal_check;
 mod wal_sync;

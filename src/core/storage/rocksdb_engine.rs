@@ -14,6 +14,7 @@ use rocksdb::{
 };
 
 use super::error::StorageError;
+use super::text_log;
 use super::wal_check;
 use super::wal_sync::WalSync;
 use sidelock_platform::directory_lock::DirectoryLock;
@@ -28,25 +29,43 @@ const MIB: usize = 1 << 20;
 const BLOCK_CACHE_BYTES: usize = 16 * MIB;
 /// Memory for all memtables together. When they reach it, RocksDB flushes the largest one.
 const MEMTABLES_BYTES_MAX: usize = 24 * MIB;
-/// Entries are purged long after any memtable is full, so all of them reach an SST file, whatever its size.
-const LOG_MEMTABLE_BYTES: usize = 8 * MIB;
-/// State objects are overwritten often, so a larger memtable would save little.
-const STATE_MEMTABLE_BYTES: usize = 8 * MIB;
 /// The meta keyspace holds a handful of keys.
 const META_MEMTABLE_BYTES: usize = MIB;
 /// Writes wait only if flushes fall this far behind. The default of two stops them whenever a memtable fills during a flush.
 const MEMTABLES_PER_FAMILY: i32 = 4;
-/// A column family that is rarely flushed keeps old WAL files. When these reach this size, RocksDB flushes it. This also
-/// limits how much a start has to replay.
-const WAL_BYTES_MAX: usize = 64 * MIB;
-/// Each process uses a random share of the sizes above, in thousandths. All nodes write the same bytes, so with equal sizes they
-/// would all flush at the same moment.
+/// A column family that is rarely flushed keeps old WAL files. When these reach the size of so many memtables, RocksDB flushes
+/// it. This also limits how much a start has to replay.
+const WAL_MEMTABLES_MAX: usize = 8;
+/// Each process uses a random share of the sizes of memtables and WAL, in thousandths. All nodes write the same bytes, so with
+/// equal sizes they would all flush at the same moment.
 const SIZE_SHARES: RangeInclusive<usize> = 700..=1_000;
 /// Effectively never. All column families share one write-ahead log, so a stall of any of them would stop all grants.
 const NO_STALL: i32 = 1 << 30;
 /// When a view for a snapshot ends, RocksDB rewrites all files of its last level, only to drop their sequence numbers. That is
 /// the whole log, which is purged soon. This option, which has no setter, spares files that are less than a day old.
 const NO_EARLY_REWRITES: &str = "bottommost_file_compaction_delay=86400";
+
+/// The sizes at which RocksDB starts new files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EngineSizes {
+    /// A memtable of the log or of the state. A larger one would save little: entries are purged long after any memtable is
+    /// full, and state objects are overwritten often.
+    pub memtable_bytes: usize,
+    /// Must be well above the list of options with which each file begins.
+    pub text_log_bytes: usize,
+    /// Or six times the size of a new manifest, if that is greater.
+    pub manifest_bytes: usize,
+}
+
+impl Default for EngineSizes {
+    fn default() -> Self {
+        Self {
+            memtable_bytes: 8 * MIB,
+            text_log_bytes: MIB,
+            manifest_bytes: MIB,
+        }
+    }
+}
 
 pub struct RocksDbEngine {
     database: Arc<OpenDatabase>,
@@ -68,6 +87,10 @@ impl RocksDbEngine {
     /// # Errors
     /// If the database is damaged. A half-written end of the write-ahead log is no damage; it is removed.
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
+        Self::open_with_sizes(dir, EngineSizes::default())
+    }
+
+    pub(super) fn open_with_sizes(dir: &Path, sizes: EngineSizes) -> Result<Self, StorageError> {
         // The database contains all session keys, and RocksDB creates files that anybody may read. So the directory keeps
         // other users out.
         let created = private_files::create_dir(dir);
@@ -77,13 +100,14 @@ impl RocksDbEngine {
             io::ErrorKind::WouldBlock => StorageError::in_use(dir),
             _ => StorageError::io(dir, error),
         })?;
+        text_log::remove_oversized(dir, sizes.text_log_bytes);
         wal_check::check_and_truncate(dir)?;
         let share = rand::random_range(SIZE_SHARES);
         let scaled = |bytes: usize| bytes / 1_000 * share;
         let families = [
-            (Keyspace::Log, LOG_MEMTABLE_BYTES),
+            (Keyspace::Log, sizes.memtable_bytes),
             (Keyspace::Meta, META_MEMTABLE_BYTES),
-            (Keyspace::State, STATE_MEMTABLE_BYTES),
+            (Keyspace::State, sizes.memtable_bytes),
         ];
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let families = families.map(|(space, memtable)| {
@@ -92,7 +116,8 @@ impl RocksDbEngine {
                 family_options(space, scaled(memtable), &cache),
             )
         });
-        let db = DB::open_cf_descriptors(&database_options(scaled(WAL_BYTES_MAX)), dir, families)
+        let options = database_options(sizes, scaled(WAL_MEMTABLES_MAX * sizes.memtable_bytes));
+        let db = DB::open_cf_descriptors(&options, dir, families)
             .map_err(|error| open_error(dir, &error))?;
         Ok(Self {
             database: Arc::new(OpenDatabase { db, _lock: lock }),
@@ -228,7 +253,7 @@ fn column_family(db: &DB, space: Keyspace) -> &ColumnFamily {
 
 /// `wal_sync.rs` needs these options off, as they are by default: `manual_wal_flush`, `recycle_log_file_num` and
 /// `async_wal_precreate`.
-fn database_options(wal_bytes_max: usize) -> Options {
+fn database_options(sizes: EngineSizes, wal_bytes_max: usize) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -244,7 +269,9 @@ fn database_options(wal_bytes_max: usize) -> Options {
     options.set_db_write_buffer_size(MEMTABLES_BYTES_MAX);
     // Delete obsolete files in the background, not in the thread that drops the last iterator.
     options.set_avoid_unnecessary_blocking_io(true);
-    options.set_keep_log_file_num(4);
+    options.set_keep_log_file_num(text_log::FILES_MAX);
+    options.set_max_log_file_size(sizes.text_log_bytes);
+    options.set_max_manifest_file_size(sizes.manifest_bytes);
     options
 }
 
@@ -357,5 +384,26 @@ mod tests {
         let before = files();
         drop(db.snapshot());
         assert_eq!((before.len(), files()), (1, before));
+    }
+
+    #[test]
+    fn a_start_removes_only_oversized_text_logs() {
+        let dir = tempfile::tempdir().unwrap();
+        let huge = 8 * MIB as u64;
+        for (name, bytes) in [
+            ("LOG", huge),
+            ("LOG.old.1", huge),
+            ("LOG.old.2", MIB as u64 + 99),
+            ("notes", huge),
+        ] {
+            let file = std::fs::File::create(dir.path().join(name)).unwrap();
+            file.set_len(bytes).unwrap();
+        }
+        drop(RocksDbEngine::open(dir.path()).unwrap());
+        let files = std::fs::read_dir(dir.path()).unwrap().map(Result::unwrap);
+        let large = files.filter(|it| it.metadata().unwrap().len() > MIB as u64);
+        let mut names = Vec::from_iter(large.map(|it| it.file_name()));
+        names.sort();
+        assert_eq!(names, ["LOG.old.2", "notes"]);
     }
 }

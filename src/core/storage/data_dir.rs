@@ -45,16 +45,16 @@ impl Storage {
     }
 
     pub(crate) fn open_with_sizes(dir: &Path, sizes: EngineSizes) -> Result<Self, StorageError> {
+        let is_new = !dir.exists();
         let engine = Arc::new(RocksDbEngine::open_with_sizes(&dir.join("db"), sizes)?);
         // A power failure must not remove a new directory, and a vote with it.
-        for created in [Some(dir), dir.parent()].into_iter().flatten() {
-            let path = if created.as_os_str().is_empty() {
-                Path::new(".")
-            } else {
-                created
-            };
-            let synced = File::open(path).and_then(|directory| directory.sync_all());
-            synced.map_err(|source| StorageError::io(path, source))?;
+        sync_directory(dir).map_err(|source| StorageError::io(dir, source))?;
+        // At every start, because the process that created `dir` may have crashed before this.
+        let parent = dir.parent().unwrap_or(dir);
+        match sync_directory(parent) {
+            // Syncing needs the right to list. Where a node lacks that, somebody else has made its directory.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !is_new => {}
+            synced => synced.map_err(|source| StorageError::io(parent, source))?,
         }
         Self::open_with_engine(dir, engine)
     }
@@ -276,4 +276,9 @@ impl Storage {
     pub fn watch_failure(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.disk.writer.watch_failure()
     }
+}
+
+/// An empty path is the working directory.
+fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(Path::new(".").join(path))?.sync_all()
 }

@@ -332,7 +332,12 @@ fn io_error(error: rocksdb::Error) -> io::Error {
 fn open_error(dir: &Path, error: &rocksdb::Error) -> StorageError {
     let text = error.to_string();
     match error.kind() {
-        rocksdb::ErrorKind::IOError if text.contains("LOCK") => StorageError::in_use(dir),
+        // Not "while open a file for lock", which is about permissions (`env/fs_posix.cc`).
+        rocksdb::ErrorKind::IOError
+            if text.contains("While lock file") || text.contains("lock hold by") =>
+        {
+            StorageError::in_use(dir)
+        }
         // RocksDB reports a table file of a later version as corruption (`table/format.cc`).
         rocksdb::ErrorKind::Corruption if text.contains("unsupported format_version") => {
             StorageError::unknown_format(

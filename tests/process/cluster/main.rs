@@ -3,6 +3,7 @@
 mod backup;
 mod backup_files;
 mod claim_ids;
+mod data_dirs;
 mod deposed_leader;
 mod failover;
 mod fleet_names;

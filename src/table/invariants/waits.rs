@@ -20,16 +20,18 @@ pub(crate) fn no_waiter_could_be_granted(table: &Table) -> Result<(), String> {
         |lock, has_other_limit| lock.delay.is_some() || has_other_limit,
     )?;
     for (name, claim) in &table.claims {
-        let is_waiting = matches!(claim.stage, ClaimStage::Waiting { .. });
+        if matches!(claim.stage, ClaimStage::Holding { .. }) || blocked.contains(name) {
+            continue;
+        }
         let mut locks = claim.locks.iter();
-        let is_closed = |name: &str| table.closures.keys().any(|it| name.starts_with(&**it));
+        let is_closed = |name: &str| prefixes(name).any(|it| table.closures.contains_key(it));
         let remaining = locks.any(|request| {
             // The waiting claims of a closed lock are refused, perhaps in a later command.
             is_closed(request.name.as_str())
                 || table.placement().is_closing(&request.name) && table.next_slot_review().is_some()
                 || table.deferred_queues.get(&request.name).is_some()
         });
-        ensure(!is_waiting || remaining || blocked.contains(name), || {
+        ensure(remaining, || {
             format!("{name:?} waits for {:?}, but could be granted", claim.locks)
         })?;
     }
@@ -135,7 +137,7 @@ fn blocked_claims(
     is_closed: impl Fn(&Lock, bool) -> bool,
 ) -> Result<BTreeSet<ClaimRef>, String> {
     let mut blocked = BTreeSet::new();
-    for (name, lock) in table.locks.iter() {
+    for (name, lock) in table.locks.iter().filter(|(_, it)| !it.queue.is_empty()) {
         let limit = limit_in_force(table, name, lock)?;
         let has_policy_limit = policy_limit(table, name).is_some();
         let mut ahead = EarlierClaims::default();
@@ -159,10 +161,15 @@ fn blocked_claims(
 }
 
 fn policy_limit(table: &Table, name: &LockName) -> Option<u32> {
-    let matching = table.policies.iter();
-    let matching = matching.filter(|(prefix, _)| name.as_str().starts_with(&***prefix));
-    let policy = matching.max_by_key(|(prefix, _)| prefix.len());
-    policy.and_then(|(_, policy)| policy.semaphore_limit)
+    let policy = prefixes(name.as_str()).find_map(|it| table.policies.get(it));
+    policy?.semaphore_limit
+}
+
+/// The longest first.
+fn prefixes(name: &str) -> impl Iterator<Item = &str> {
+    (0..=name.len())
+        .rev()
+        .filter_map(move |end| name.get(..end))
 }
 
 /// The limit of a semaphore: that of the policy with the longest matching prefix, else the smallest that a live claim

@@ -1,14 +1,15 @@
 //! The locks that are held now, searched and sorted at the node. No index has their order, so the table is scanned in parts.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::name_prefix::NamePrefix;
 use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
 use sidelock_table::Table;
 use sidelock_table::claim::{ClaimSummary, Mode};
-use sidelock_table::id::{LockName, Revision};
-use sidelock_table::state::lock_table::{ClaimStage, Lock};
+use sidelock_table::id::{ClaimRef, LockName, OwnerId, Revision};
+use sidelock_table::state::lock_table::Lock;
 use sidelock_table::views::locks::{HOLDERS_SHOWN_MAX, PAGE_MAX};
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_wire::convert::error::require;
@@ -34,20 +35,13 @@ pub struct HeldLock {
     pub is_delegated: bool,
 }
 
-impl HeldLock {
-    /// Whether the name or a text about the holder contains `text`.
-    fn matches(&self, text: &str) -> bool {
-        let ClaimSummary { info, identity, .. } = &self.holder;
-        let own = [
-            self.name.as_str(),
-            info.owner.as_str(),
-            info.claim_id.as_str(),
-            identity,
-        ];
-        let apps = info.app.iter();
-        let of_app = apps.flat_map(|app| [&*app.service, &*app.program, &*app.call_site]);
-        own.into_iter().chain(of_app).any(|it| it.contains(text))
-    }
+/// The value of a [`SortKey`] for one lock.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SortValue<'a> {
+    Age(Duration),
+    Waiters(usize),
+    Name(&'a LockName),
+    Holder(Arc<str>, OwnerId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,13 +69,13 @@ impl SortKey {
         all.into_iter().find(|key| key.as_str() == word)
     }
 
-    fn compare(self, one: &HeldLock, other: &HeldLock) -> Ordering {
-        let (a, b) = (&one.holder, &other.holder);
+    fn value_of(self, lock: &HeldLock) -> SortValue<'_> {
+        let ClaimSummary { identity, info, .. } = &lock.holder;
         match self {
-            Self::Age => one.held_for.cmp(&other.held_for),
-            Self::Waiters => one.waiter_count.cmp(&other.waiter_count),
-            Self::Name => one.name.cmp(&other.name),
-            Self::Holder => (&a.identity, &a.info.owner).cmp(&(&b.identity, &b.info.owner)),
+            Self::Age => SortValue::Age(lock.held_for),
+            Self::Waiters => SortValue::Waiters(lock.waiter_count as usize),
+            Self::Name => SortValue::Name(&lock.name),
+            Self::Holder => SortValue::Holder(identity.clone(), info.owner.clone()),
         }
     }
 }
@@ -121,16 +115,58 @@ impl ListHeldLocks {
         }
     }
 
+    fn rows_max(&self) -> usize {
+        PAGE_MAX.min(self.limit as usize)
+    }
+
+    fn compare(&self, one: (&SortValue, &LockName), other: (&SortValue, &LockName)) -> Ordering {
+        let order = match self.is_descending {
+            true => other.0.cmp(one.0),
+            false => one.0.cmp(other.0),
+        };
+        order.then_with(|| one.1.cmp(other.1))
+    }
+
     fn keep_first(&self, locks: &mut Vec<HeldLock>) {
-        locks.sort_unstable_by(|one, other| {
-            let order = match self.is_descending {
-                true => self.sort.compare(other, one),
-                false => self.sort.compare(one, other),
-            };
-            order.then_with(|| one.name.cmp(&other.name))
+        // The stable sort merges two sorted lists in linear time.
+        locks.sort_by(|one, other| {
+            let (a, b) = (self.sort.value_of(one), self.sort.value_of(other));
+            self.compare((&a, &one.name), (&b, &other.name))
         });
-        locks.truncate(PAGE_MAX.min(self.limit as usize));
+        locks.truncate(self.rows_max());
         locks.shrink_to_fit();
+    }
+
+    /// Builds only the rows that can be shown, in no order. In a large table, each row costs a dozen cache misses.
+    fn read_part(
+        &self,
+        table: &Table,
+        visible: &NameFilter,
+        age: RevisionAge<'_>,
+    ) -> HeldLocksView {
+        let (mut found, next) = scan_part(table, visible, self.after.as_ref());
+        if !self.search.is_empty() || matches!(self.sort, SortKey::Age | SortKey::Holder) {
+            // In this order, one lookup of a claim finds most of its path in the CPU's cache.
+            found.sort_unstable_by_key(|lock| lock.first_holder);
+        }
+        found.retain(|lock| lock.matches(table, &self.search));
+        let ranked = found
+            .iter()
+            .map(|it| (it.sort_value(table, self.sort, age), it));
+        let mut ranked = Vec::from_iter(ranked);
+        if ranked.len() > self.rows_max() {
+            ranked.select_nth_unstable_by(self.rows_max(), |(a, one), (b, other)| {
+                self.compare((a, one.name), (b, other.name))
+            });
+        }
+        let first = ranked.iter().take(self.rows_max());
+        let is_last = self.parts_read + 1 == SCAN_LOCKS_MAX / PART_LOCKS_MAX;
+        HeldLocksView {
+            locks: first.filter_map(|(_, it)| it.row(table, age)).collect(),
+            total: found.len() as u64,
+            truncated: is_last && next.is_some(),
+            next_part: next.filter(|_| !is_last),
+        }
     }
 }
 
@@ -184,18 +220,9 @@ impl Query for ListHeldLocks {
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
-        let after = self.after.as_ref();
-        let (mut locks, next) = source.read(|table| held_locks(table, visible, after, &age));
-        locks.retain(|lock| lock.matches(&self.search));
-        let total = locks.len() as u64;
-        self.keep_first(&mut locks);
-        let is_last = self.parts_read + 1 == SCAN_LOCKS_MAX / PART_LOCKS_MAX;
-        HeldLocksView {
-            locks,
-            total,
-            truncated: is_last && next.is_some(),
-            next_part: next.filter(|_| !is_last),
-        }
+        let mut part = source.read(|table| self.read_part(table, visible, &age));
+        self.keep_first(&mut part.locks);
+        part
     }
 
     fn next_part(&self, output: &Self::Output) -> Option<Self> {
@@ -230,45 +257,81 @@ impl Query for ListHeldLocks {
     }
 }
 
-/// The held locks of one part, and the cursor of the next part. `age` returns a lower bound for
-/// the time since a revision.
-fn held_locks(
-    table: &Table,
-    visible: &NameFilter,
-    after: Option<&LockName>,
-    age: &dyn Fn(Revision) -> Duration,
-) -> (Vec<HeldLock>, Option<LockName>) {
+/// A lower bound for the time since a revision.
+type RevisionAge<'a> = &'a dyn Fn(Revision) -> Duration;
+
+/// What a scan knows of a held lock before it looks up the holder.
+struct ScannedLock<'a> {
+    name: &'a LockName,
+    lock: &'a Lock,
+    first_holder: ClaimRef,
+}
+
+/// The held locks of one part, and the cursor of the next part.
+fn scan_part<'a>(
+    table: &'a Table,
+    visible: &'a NameFilter,
+    after: Option<&'a LockName>,
+) -> (Vec<ScannedLock<'a>>, Option<LockName>) {
     let (mut held, mut last, mut read) = (Vec::new(), None::<&LockName>, 0);
     for (name, lock) in table.visible_locks(visible, after) {
         if read >= PART_LOCKS_MAX {
             return (held, last.cloned());
         }
         read += lock.holders.len().clamp(1, HOLDERS_SHOWN_MAX);
-        held.extend(held_lock(table, name, lock, age));
+        let holders = lock.holders.entries().take(HOLDERS_SHOWN_MAX);
+        if let Some(first) = holders.min_by_key(|holder| holder.token) {
+            held.push(ScannedLock {
+                name,
+                lock,
+                first_holder: first.claim,
+            });
+        }
         last = Some(name);
     }
     (held, None)
 }
 
-fn held_lock(
-    table: &Table,
-    name: &LockName,
-    lock: &Lock,
-    age: &dyn Fn(Revision) -> Duration,
-) -> Option<HeldLock> {
-    let holders = lock.holders.claims().take(HOLDERS_SHOWN_MAX);
-    let claim = *holders.min_by_key(|claim| match &table.claim(**claim)?.stage {
-        ClaimStage::Holding { tokens, .. } => tokens.first().copied(),
-        ClaimStage::Waiting { .. } => None,
-    })?;
-    let local_holder = table.local_holder(claim);
-    Some(HeldLock {
-        name: name.clone(),
-        mode: table.mode_of(claim, name)?,
-        is_delegated: local_holder.is_none() && table.is_delegated(claim),
-        holder: local_holder.unwrap_or_else(|| table.claim_summary(claim)),
-        holder_count: u32::try_from(lock.holders.len()).unwrap_or(u32::MAX),
-        held_for: table.hold_time(claim, age),
-        waiter_count: u32::try_from(lock.queue.len()).unwrap_or(u32::MAX),
-    })
+impl ScannedLock<'_> {
+    fn holder(&self, table: &Table) -> ClaimSummary {
+        let local_holder = table.local_holder(self.first_holder);
+        local_holder.unwrap_or_else(|| table.claim_summary(self.first_holder))
+    }
+
+    /// Whether the name or a text about the holder contains `text`.
+    fn matches(&self, table: &Table, text: &str) -> bool {
+        if text.is_empty() || self.name.as_str().contains(text) {
+            return true;
+        }
+        let ClaimSummary { info, identity, .. } = &self.holder(table);
+        let own = [info.owner.as_str(), info.claim_id.as_str(), identity];
+        let apps = info.app.iter();
+        let of_app = apps.flat_map(|app| [&*app.service, &*app.program, &*app.call_site]);
+        own.into_iter().chain(of_app).any(|it| it.contains(text))
+    }
+
+    fn sort_value(&self, table: &Table, key: SortKey, age: RevisionAge<'_>) -> SortValue<'_> {
+        match key {
+            SortKey::Age => SortValue::Age(table.hold_time(self.first_holder, age)),
+            SortKey::Waiters => SortValue::Waiters(self.lock.queue.len()),
+            SortKey::Name => SortValue::Name(self.name),
+            SortKey::Holder => {
+                let holder = self.holder(table);
+                SortValue::Holder(holder.identity, holder.info.owner)
+            }
+        }
+    }
+
+    fn row(&self, table: &Table, age: RevisionAge<'_>) -> Option<HeldLock> {
+        let claim = self.first_holder;
+        Some(HeldLock {
+            name: self.name.clone(),
+            mode: table.mode_of(claim, self.name)?,
+            is_delegated: table.is_delegated(claim) && table.local_holder(claim).is_none(),
+            holder: self.holder(table),
+            holder_count: u32::try_from(self.lock.holders.len()).unwrap_or(u32::MAX),
+            held_for: table.hold_time(claim, age),
+            waiter_count: u32::try_from(self.lock.queue.len()).unwrap_or(u32::MAX),
+        })
+    }
 }

@@ -102,7 +102,7 @@ impl Holders {
     }
 
     /// All holders, ordered by claim reference.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &Holder> {
+    pub fn entries(&self) -> impl Iterator<Item = &Holder> {
         let (one, many) = match &self.0 {
             HolderSet::Empty => (None, None),
             HolderSet::One(one) => (Some(one), None),

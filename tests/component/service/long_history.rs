@@ -1,8 +1,9 @@
-//! Queries find a lock's records behind more records than one read passes.
+//! Queries find records and locks behind more of them than one read passes.
 
 use std::time::Duration;
 
 use sidelock::queries::explanation::ExplainLock;
+use sidelock::queries::held_locks::{ListHeldLocks, SortKey};
 use sidelock::queries::history::GetHistory;
 use sidelock::queries::{Query, QuerySource};
 use sidelock::table::Table;
@@ -23,8 +24,8 @@ impl QuerySource for Untimed {
         read(&self.0);
     }
 
-    fn min_age(&self, _: Revision) -> Duration {
-        Duration::ZERO
+    fn min_age(&self, revision: Revision) -> Duration {
+        Duration::from_millis(self.0.counters().revision.0 - revision.0)
     }
 
     fn newest_older_than(&self, _: HistorySource, _: Duration) -> Option<Revision> {
@@ -87,4 +88,50 @@ fn a_fleet_keeps_the_cursor_of_a_page_without_records() {
         (page.records.len(), page.has_more)
     });
     assert_eq!(pages, [(0, true), (0, true), (1, false)]);
+}
+
+fn read_all_parts<Q: Query>(mut part: Q, source: &Untimed, visible: &NameFilter) -> Q::Output {
+    let mut output = part.run(source, visible);
+    while let Some(next) = part.next_part(&output) {
+        part = next;
+        output = part.merge(output, part.run(source, visible));
+    }
+    output
+}
+
+#[test]
+fn the_first_held_locks_of_each_order_are_found_in_any_part() {
+    let (mut test, sessions) = LargeTable::with_sessions(1);
+    let all = locks("job", 6_000, Mode::Exclusive);
+    for (at, lock) in all.chunks(1).enumerate() {
+        let owner = format!("owner-{:04}", (at + 1_000) % 6_000);
+        test.granted(sessions[0], waits(lock).of(&owner));
+    }
+    test.queued(sessions[0], waits(&all[777..778]));
+    let source = Untimed(test.table);
+    for (search, sort, is_descending, expected, total) in [
+        ("", SortKey::Age, true, "job/0 job/1 job/2", 6_000),
+        ("", SortKey::Age, false, "job/5999 job/5998 job/5997", 6_000),
+        ("", SortKey::Name, true, "job/999 job/998 job/997", 6_000),
+        ("", SortKey::Waiters, true, "job/777 job/0 job/1", 6_000),
+        (
+            "",
+            SortKey::Holder,
+            false,
+            "job/5000 job/5001 job/5002",
+            6_000,
+        ),
+        (
+            "owner-101",
+            SortKey::Name,
+            false,
+            "job/10 job/11 job/12",
+            10,
+        ),
+    ] {
+        let query = ListHeldLocks::new(search.to_owned(), sort, is_descending, 3);
+        let held = read_all_parts(query, &source, &NameFilter::all());
+        let names = Vec::from_iter(held.locks.iter().map(|it| it.name.as_str())).join(" ");
+        assert_eq!((&*names, held.total), (expected, total), "{sort:?}");
+    }
 }

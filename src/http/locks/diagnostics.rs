@@ -138,12 +138,12 @@ async fn list_deadlocks(Backend(backend): Backend, request: Request) -> Result<R
     let (view, freshness) = match by_cycle {
         Some(()) => {
             backend
-                .read(ListDeadlockCycles { limit }, consistency)
+                .read(ListDeadlockCycles::new(limit), consistency)
                 .await?
         }
-        None => backend.read(ListDeadlocks { limit }, consistency).await?,
+        None => backend.read(ListDeadlocks::new(limit), consistency).await?,
     };
-    let body = DeadlockList::new(freshness.clone(), &view);
+    let body = DeadlockList::new(freshness.clone(), &view.deadlocks);
     Ok(read_response(freshness, &body))
 }
 

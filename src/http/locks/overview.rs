@@ -47,9 +47,7 @@ pub fn overview_panels() -> [Panel; 5] {
         window: TimeWindow::Minute,
         limit: limits::CONTENDED_DEFAULT,
     };
-    let deadlocks = ListDeadlockCycles {
-        limit: limits::DEADLOCKS_DEFAULT,
-    };
+    let deadlocks = ListDeadlockCycles::new(limits::DEADLOCKS_DEFAULT);
     [
         Panel::new("contention", contention, |freshness, view| {
             json!(ContentionBody::new(
@@ -59,7 +57,7 @@ pub fn overview_panels() -> [Panel; 5] {
             ))
         }),
         Panel::new("deadlocks", deadlocks, |freshness, view| {
-            json!(DeadlockList::new(freshness, view))
+            json!(DeadlockList::new(freshness, &view.deadlocks))
         }),
         Panel::new("lock_order", GetLockOrder, |freshness, view| {
             json!(LockOrderBody::new(freshness, view))

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use crate::name_prefix::NamePrefix;
 use crate::query::{LIST_BYTES_MAX, Profile, Query, QuerySource};
-use sidelock_table::views::diagnostics::{DEADLOCKS_SHOWN_MAX, DeadlockView};
+use sidelock_table::views::diagnostics::{
+    DEADLOCKS_SHOWN_MAX, DeadlockPage, DeadlockRange, DeadlockView,
+};
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_wire::{fields, truncate_to_bytes, v1};
 
@@ -15,15 +17,23 @@ const GROUPED_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListDeadlocks {
-    pub limit: u32,
+    limit: u32,
+    /// What earlier parts have left to read.
+    rest: Option<DeadlockRange>,
+}
+
+impl ListDeadlocks {
+    pub fn new(limit: u32) -> Self {
+        Self { limit, rest: None }
+    }
 }
 
 fields! {
-    ListDeadlocks as u32: |query| query.limit, |_, limit| Ok(Self { limit });
+    ListDeadlocks as u32: |query| query.limit, |_, limit| Ok(Self::new(limit));
 }
 
 impl Query for ListDeadlocks {
-    type Output = Vec<DeadlockView>;
+    type Output = DeadlockPage;
     type Reply = v1::Deadlocks;
 
     fn profile(&self) -> Profile<'_> {
@@ -32,7 +42,13 @@ impl Query for ListDeadlocks {
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let limit = DEADLOCKS_SHOWN_MAX.min(self.limit as usize);
-        source.read(|table| table.newest_deadlocks(limit, visible))
+        let range = self.rest.unwrap_or(DeadlockRange::newest(limit));
+        source.read(|table| table.deadlocks_in(range, visible))
+    }
+
+    fn next_part(&self, output: &Self::Output) -> Option<Self> {
+        let rest = Some(output.rest?);
+        Some(Self { rest, ..*self })
     }
 
     fn shorten(reply: &mut Self::Reply) {
@@ -40,15 +56,17 @@ impl Query for ListDeadlocks {
     }
 
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
-        for deadlock in output {
+        for deadlock in &mut output.deadlocks {
             prefix.strip_edges(Arc::make_mut(&mut deadlock.edges));
         }
     }
 
     fn merge(&self, mut one: Self::Output, other: Self::Output) -> Self::Output {
-        one.extend(other);
-        one.sort_by_key(|deadlock| Reverse(deadlock.unix_ms));
-        one.truncate(self.limit as usize);
+        one.rest = other.rest;
+        one.deadlocks.extend(other.deadlocks);
+        one.deadlocks
+            .sort_by_key(|deadlock| Reverse(deadlock.unix_ms));
+        one.deadlocks.truncate(self.limit as usize);
         one
     }
 }
@@ -56,14 +74,20 @@ impl Query for ListDeadlocks {
 /// The newest deadlock of each cycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListDeadlockCycles {
-    pub limit: u32,
+    limit: u32,
+    /// What earlier parts have left to read.
+    rest: Option<DeadlockRange>,
 }
 
 impl ListDeadlockCycles {
-    fn group(&self, newest_first: Vec<DeadlockView>) -> Vec<DeadlockView> {
+    pub fn new(limit: u32) -> Self {
+        Self { limit, rest: None }
+    }
+
+    fn group(&self, page: DeadlockPage) -> DeadlockPage {
         let mut groups: Vec<DeadlockView> = Vec::new();
         let mut places = BTreeMap::new();
-        for deadlock in newest_first {
+        for deadlock in page.deadlocks {
             let key = cycle_key(&deadlock);
             if let Some(group) = places.get(&key).and_then(|at: &usize| groups.get_mut(*at)) {
                 group.repeats = group.repeats.saturating_add(deadlock.count());
@@ -72,16 +96,19 @@ impl ListDeadlockCycles {
                 groups.push(deadlock);
             }
         }
-        groups
+        DeadlockPage {
+            deadlocks: groups,
+            rest: page.rest,
+        }
     }
 }
 
 fields! {
-    ListDeadlockCycles as u32: |query| query.limit, |_, limit| Ok(Self { limit });
+    ListDeadlockCycles as u32: |query| query.limit, |_, limit| Ok(Self::new(limit));
 }
 
 impl Query for ListDeadlockCycles {
-    type Output = Vec<DeadlockView>;
+    type Output = DeadlockPage;
     type Reply = v1::Deadlocks;
 
     fn profile(&self) -> Profile<'_> {
@@ -89,7 +116,13 @@ impl Query for ListDeadlockCycles {
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
-        self.group(source.read(|table| table.newest_deadlocks(GROUPED_MAX, visible)))
+        let range = self.rest.unwrap_or(DeadlockRange::newest(GROUPED_MAX));
+        self.group(source.read(|table| table.deadlocks_in(range, visible)))
+    }
+
+    fn next_part(&self, output: &Self::Output) -> Option<Self> {
+        let rest = Some(output.rest?);
+        Some(Self { rest, ..*self })
     }
 
     fn shorten(reply: &mut Self::Reply) {
@@ -101,7 +134,7 @@ impl Query for ListDeadlockCycles {
     }
 
     fn merge(&self, one: Self::Output, other: Self::Output) -> Self::Output {
-        self.group(ListDeadlocks { limit: u32::MAX }.merge(one, other))
+        self.group(ListDeadlocks::new(u32::MAX).merge(one, other))
     }
 }
 

@@ -59,6 +59,28 @@ impl DeadlockView {
     }
 }
 
+/// The deadlocks that one read has found, newest first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadlockPage {
+    pub deadlocks: Vec<DeadlockView>,
+    /// Set if the read has stopped early, among deadlocks that the reader may not see.
+    pub rest: Option<DeadlockRange>,
+}
+
+/// The newest `count` visible deadlocks up to a revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeadlockRange {
+    up_to: Revision,
+    count: usize,
+}
+
+impl DeadlockRange {
+    pub fn newest(count: usize) -> Self {
+        let up_to = Revision(u64::MAX);
+        Self { up_to, count }
+    }
+}
+
 /// Whether each edge leads to the next one, and the last to the first. Edges are missing from a very long cycle, and
 /// if they name locks that the reader has no right to.
 pub fn is_complete_cycle(cycle: &[WaitEdge]) -> bool {
@@ -175,9 +197,9 @@ pub struct WaiterDetails {
 
 impl Table {
     /// A deadlock is visible if a lock of its victim is. Some of its edges may be hidden.
-    pub fn newest_deadlocks(&self, limit: usize, visible: &NameFilter) -> Vec<DeadlockView> {
-        let newest = self.deadlock_records.iter().rev().take(SCAN_MAX);
-        let deadlocks = newest.filter_map(|revision| {
+    pub fn deadlocks_in(&self, range: DeadlockRange, visible: &NameFilter) -> DeadlockPage {
+        let mut newest = self.deadlock_records.range(..=range.up_to).rev();
+        let deadlocks = newest.by_ref().take(SCAN_MAX).filter_map(|revision| {
             let record = self.history.get(revision)?;
             let mut edges = record.event.cycle()?.clone();
             let is_visible = |edge: &WaitEdge| visible.contains(&edge.lock);
@@ -193,7 +215,11 @@ impl Table {
                 repeats: 0,
             })
         });
-        deadlocks.take(limit).collect()
+        let deadlocks = Vec::from_iter(deadlocks.take(range.count));
+        let count = range.count - deadlocks.len();
+        let unread = newest.next().filter(|_| count > 0);
+        let rest = unread.map(|&up_to| DeadlockRange { up_to, count });
+        DeadlockPage { deadlocks, rest }
     }
 
     /// An order is visible if both locks of its sample are, and an inversion if all its classes have visible orders.

@@ -3,20 +3,16 @@
 use super::error::{
     ConvertError, ConvertResult, FieldProblem, decode_all, encode_all, invalid, require,
 };
-use super::field::{decode_team, fields, millis};
+use super::field::{decode_team, millis};
 use super::read::name_requests;
 use crate::{convert_struct, message_field, v1};
 use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock_table::views::diagnostics::{
-    DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView, SessionSummary,
-    SessionsView, WaitGraphView, WaiterDetails,
+    DeadlockPage, DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView,
+    SessionSummary, SessionsView, WaitGraphView, WaiterDetails,
 };
 
-fields! {
-    Vec<DeadlockView> as v1::Deadlocks:
-        |list| v1::Deadlocks { deadlocks: encode_all(list) },
-        |_, list| decode_all(list.deadlocks);
-}
+convert_struct!(DeadlockPage <=> v1::Deadlocks { deadlocks; unsent rest });
 
 convert_struct!(DeadlockView <=> v1::DeadlockView { revision, victim, edges, unix_ms, repeats });
 

@@ -8,6 +8,7 @@ use sidelock_table::id::*;
 use sidelock_table::lock_class::LockOrderInversion;
 use sidelock_table::state::lock_table::{HistoryEvent, StoredKey, StoredObject};
 use sidelock_table::views::diagnostics::CLAIMS_COUNTED_MAX;
+use sidelock_table::views::diagnostics::DeadlockRange;
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_table::{command::*, effect::*, reply::*};
 
@@ -217,7 +218,10 @@ fn a_deadlock_is_recorded_with_its_cycle_and_trace_ids() {
     let OperationReply::Refused(Refusal::Deadlock(cycle)) = reply else {
         panic!("no deadlock: {reply:?}")
     };
-    let deadlocks = test.table.newest_deadlocks(9, &NameFilter::all());
+    let deadlocks = test
+        .table
+        .deadlocks_in(DeadlockRange::newest(9), &NameFilter::all())
+        .deadlocks;
     assert_eq!(deadlocks.len(), 1);
     assert_eq!(*deadlocks[0].edges, *cycle);
     assert!(!deadlocks[0].is_truncated());
@@ -253,7 +257,10 @@ fn only_the_first_claims_of_a_very_long_cycle_are_recorded() {
     for at in 0..40 {
         test.operate(s[0], acquire(at, (at + 1) % 40));
     }
-    let deadlocks = test.table.newest_deadlocks(9, &NameFilter::all());
+    let deadlocks = test
+        .table
+        .deadlocks_in(DeadlockRange::newest(9), &NameFilter::all())
+        .deadlocks;
     assert_eq!((deadlocks.len(), deadlocks[0].edges.len()), (1, 32));
     assert!(deadlocks[0].is_truncated());
 }

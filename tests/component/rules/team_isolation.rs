@@ -9,6 +9,7 @@ use sidelock_table::command::*;
 use sidelock_table::deadlock::lock_order::ORDER_EDGES_MAX;
 use sidelock_table::id::*;
 use sidelock_table::team::Team;
+use sidelock_table::views::diagnostics::DeadlockRange;
 use sidelock_table::views::locks::HistoryQuery;
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_table::views::verify_token::FREE_LOCKS_MAX;
@@ -145,7 +146,9 @@ impl Apps {
         let token = newest.map(|token| table.verify_token(&name(lock), token));
         let (state, deadlocks) = (
             table.lock_view(&name(lock)),
-            table.newest_deadlocks(100, &visible),
+            table
+                .deadlocks_in(DeadlockRange::newest(100), &visible)
+                .deadlocks,
         );
         format!(
             "{state:?} {token:?} {:?} {:?} {deadlocks:?} {is_complete}",

@@ -17,8 +17,8 @@ use sidelock::table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock::table::state::lock_table::{HistoryEvent, HistoryRecord};
 use sidelock::table::team::Team;
 use sidelock::table::views::diagnostics::{
-    DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView, SessionSummary,
-    SessionsView, WaitGraphView, WaiterDetails,
+    DeadlockPage, DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView,
+    SessionSummary, SessionsView, WaitGraphView, WaiterDetails,
 };
 use sidelock::table::views::locks::{HistoryView, HolderView, LockView, WaiterView};
 use sidelock::table::views::session_snapshot::{ClaimSnapshot, SessionSnapshot};
@@ -623,8 +623,13 @@ fn diagnostic_result() -> impl Strategy<Value = (AnyQuery, AnyOutput)> {
         },
     );
     prop_oneof![
-        prop::collection::vec(deadlock, 0..3)
-            .prop_map(|it| answered(ListDeadlocks { limit: 3 }, it)),
+        prop::collection::vec(deadlock, 0..3).prop_map(|deadlocks| answered(
+            ListDeadlocks::new(3),
+            DeadlockPage {
+                deadlocks,
+                rest: None
+            }
+        )),
         (prop::collection::vec(order_edge(), 0..3), any::<u64>()).prop_map(
             |(edges, missed_edges)| {
                 let violated = edges.iter().take(1);
@@ -727,7 +732,7 @@ proptest! {
     #[test]
     fn diagnostics_are_decoded_as_encoded(name in lock_name(), limit in any::<u32>(), (asked, found) in diagnostic_result()) {
         for query in [
-            ListDeadlocks { limit }.erase(),
+            ListDeadlocks::new(limit).erase(),
             GetLockOrder.erase(),
             GetWaits::default().erase(),
 GetWaits::with_local_waiters().erase(),

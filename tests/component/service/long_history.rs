@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sidelock::queries::deadlocks::{ListDeadlockCycles, ListDeadlocks};
 use sidelock::queries::explanation::ExplainLock;
 use sidelock::queries::held_locks::{ListHeldLocks, SortKey};
 use sidelock::queries::history::GetHistory;
@@ -134,4 +135,27 @@ fn the_first_held_locks_of_each_order_are_found_in_any_part() {
         let names = Vec::from_iter(held.locks.iter().map(|it| it.name.as_str())).join(" ");
         assert_eq!((&*names, held.total), (expected, total), "{sort:?}");
     }
+}
+
+#[test]
+fn the_deadlocks_of_a_team_are_found_behind_those_of_another() {
+    let (mut test, sessions) = LargeTable::with_sessions(1);
+    let (records, up_to) = (100_000, Revision(0));
+    test.apply(&Command::LimitHistory { records, up_to });
+    for (team, deadlocks) in [("quiet", 2), ("busy", SCAN_MAX)] {
+        let (pair, other) = (locks(team, 2, Mode::Exclusive), format!("{team}-2"));
+        test.granted(sessions[0], waits(&pair[..1]).of(&other));
+        test.granted(sessions[0], waits(&pair[1..]).of(team));
+        test.queued(sessions[0], waits(&pair[1..]).of(&other));
+        for _ in 0..deadlocks {
+            test.take(sessions[0], waits(&pair[..1]).of(team));
+        }
+    }
+    let (source, quiet) = (Untimed(test.table), NameFilter::new(["quiet/"]));
+    let query = ListDeadlocks::new(20);
+    assert_eq!(query.run(&source, &NameFilter::all()).rest, None);
+    assert!(query.run(&source, &quiet).deadlocks.is_empty());
+    assert_eq!(read_all_parts(query, &source, &quiet).deadlocks.len(), 2);
+    let cycles = read_all_parts(ListDeadlockCycles::new(20), &source, &quiet).deadlocks;
+    assert_eq!(Vec::from_iter(cycles.iter().map(|it| it.count())), [2]);
 }

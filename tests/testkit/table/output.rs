@@ -4,7 +4,7 @@
 use sidelock_table::id::*;
 use sidelock_table::lock_class::LockClass;
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord};
-use sidelock_table::views::diagnostics::DeadlockView;
+use sidelock_table::views::diagnostics::{DeadlockRange, DeadlockView};
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_table::{claim::*, effect::*, reply::*};
 
@@ -262,7 +262,10 @@ impl Script {
                 (format!("missed={}", order.missed_edges), lines.collect())
             }
             "deadlocks" => {
-                let deadlocks = self.table.newest_deadlocks(3, &NameFilter::all());
+                let deadlocks = self
+                    .table
+                    .deadlocks_in(DeadlockRange::newest(3), &NameFilter::all())
+                    .deadlocks;
                 let line = |it: &DeadlockView| format!("{}: {}", it.victim, self.cycle(&it.edges));
                 ("newest first".into(), deadlocks.iter().map(line).collect())
             }

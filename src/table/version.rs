@@ -105,6 +105,8 @@ pub enum Feature {
     RenewedTerms,
     /// The field [`crate::command::LeaseRenewal::is_confirmation`]. Before, a second confirmation kept a grant from being given back.
     RepeatedConfirmations,
+    /// A new [`crate::fleet::placement::JointClaim`] replaces the oldest one if there is no room. Before, it was not recorded.
+    JointClaimsEvicted,
     /// The field [`crate::command::GrantHints::undelegated_prefixes`].
     PausedDelegations,
     /// New history records and locks that become free join rings, which are stored in chunks. A team's history is divided among
@@ -152,6 +154,7 @@ impl Feature {
             | Self::NestedClosures
             | Self::Sweeps => 4,
             Self::CountedConsents
+            | Self::JointClaimsEvicted
             | Self::RenewedTerms
             | Self::RepeatedConfirmations
             | Self::PausedDelegations

@@ -155,12 +155,23 @@ impl Table {
             return;
         }
         let first_slot = HashSlot::of(first.name.as_str());
+        // Once for each grant, so that claims over many random names do not each rewrite dozens of objects. A pair that is
+        // still in use comes back with a later grant.
+        let mut may_evict = self.has(Feature::JointClaimsEvicted);
         for other in others {
             let other_slot = HashSlot::of(other.name.as_str());
             let pair = (first_slot.min(other_slot), first_slot.max(other_slot));
             let is_known = self.placement.joint_claim(pair).is_some();
-            if first_slot == other_slot || is_known || !self.placement.has_room_for_joint_claims() {
+            if first_slot == other_slot || is_known {
                 continue;
+            }
+            if !self.placement.has_room_for_joint_claims() {
+                if !std::mem::take(&mut may_evict) {
+                    return;
+                }
+                if let Some(oldest) = self.placement.remove_oldest_joint_claim() {
+                    self.dirty_keys.insert(StoredKey::JointClaim(oldest));
+                }
             }
             let locks = match first_slot < other_slot {
                 true => [first.name.clone(), other.name.clone()],

@@ -26,6 +26,8 @@ pub struct Placement {
     /// without a fleet.
     locks: BTreeSet<(HashSlot, LockName)>,
     joint_claims: BTreeMap<SlotPair, JointClaim>,
+    /// Derived from `joint_claims`.
+    joint_claims_by_age: BTreeSet<(Revision, SlotPair)>,
 }
 
 /// Two different slots, the smaller one first.
@@ -250,7 +252,14 @@ impl Placement {
     }
 
     pub(crate) fn insert_joint_claim(&mut self, pair: SlotPair, joint: JointClaim) {
+        self.joint_claims_by_age.insert((joint.since, pair));
         self.joint_claims.insert(pair, joint);
+    }
+
+    pub(crate) fn remove_oldest_joint_claim(&mut self) -> Option<SlotPair> {
+        let (_, pair) = self.joint_claims_by_age.pop_first()?;
+        self.joint_claims.remove(&pair);
+        Some(pair)
     }
 
     /// Must follow each insertion of a lock into the table.

@@ -10,11 +10,12 @@ use sidelock_table::effect::Effect;
 use sidelock_table::fleet::command::FleetCluster;
 use sidelock_table::fleet::command::*;
 use sidelock_table::fleet::hash_slot::HashSlot;
-use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::fleet::placement::{JOINT_CLAIMS_MAX, MovedSlot};
 use sidelock_table::id::*;
 use sidelock_table::reply::*;
 use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::version;
+use sidelock_testkit::table::large_table::{self, LargeTable};
 
 use super::delegations::delegate;
 use super::durable_claims::{self, ID};
@@ -561,6 +562,32 @@ fn claims_over_two_slots_are_remembered() {
     let joint = one.table.placement().joint_claims().next();
     let locks = joint.map(|(_, joint)| joint.locks.clone());
     assert_eq!(locks, Some([name("{a}/3"), name("b")]));
+}
+
+#[test]
+fn a_new_pair_of_slots_replaces_the_oldest_after_the_upgrade() {
+    for (version, expected) in [(4, [true, false]), (version::NEWEST, [false, true])] {
+        let mut test = LargeTable::default();
+        test.apply(&Command::SetTableVersion(version));
+        let session = test.open(1);
+        let mut grant = |class: &str, count| {
+            test.granted(
+                session,
+                large_table::waits(&large_table::locks(class, count, X)),
+            );
+        };
+        grant("first", 2);
+        (0..100).for_each(|at| grant(&format!("many-{at}"), 64));
+        grant("last", 64);
+        let joint = Vec::from_iter(test.table.placement().joint_claims());
+        let has = |class| {
+            joint
+                .iter()
+                .any(|(_, it)| it.locks[0].as_str().starts_with(class))
+        };
+        assert_eq!(joint.len(), JOINT_CLAIMS_MAX);
+        assert_eq!(["first", "last"].map(has), expected);
+    }
 }
 
 #[test]

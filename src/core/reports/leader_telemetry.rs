@@ -31,7 +31,7 @@ use sidelock_telemetry::spans::traces::{self, SpanHandle};
 const TRACED_OPERATIONS_MAX: usize = 65_536;
 /// Claims of an earlier leader's queues that one entry adds.
 const EARLIER_WAITS_PER_ENTRY: usize = 1_024;
-/// Holders whose waits are corrected when they end. Further ones keep what the leader has measured.
+/// Holders whose waits are corrected when they end. Beyond this number, the earlier ones keep what the leader has measured.
 const MEASURED_WAITS_MAX: usize = 65_536;
 
 /// Clones share the state.
@@ -232,6 +232,7 @@ impl LeaderTelemetry {
             }
             self.record_history(&mut state, now, table, record);
         }
+        state.forget_missed_ends(now, table);
     }
 
     /// Age of the oldest recall that its sidecar has not acknowledged. An acknowledged recall does not count: the app may
@@ -360,10 +361,12 @@ impl LeaderTelemetry {
         self.0.metrics.record_handover(handover, &exemplar);
         wait.span.set_attribute(names::LOCK_OUTCOME, "granted");
         let sample = finished_wait(record, waited, wait.blocked_by, now);
-        if state.measured_waits.len() < MEASURED_WAITS_MAX {
-            let id = (record.claim.session, record.info.claim_id.clone());
-            state.measured_waits.insert(id, sample.clone());
+        if state.measured_waits.len() >= MEASURED_WAITS_MAX {
+            // Otherwise claims whose end was missed would keep their places for good.
+            state.measured_waits.clear();
         }
+        let id = (record.claim.session, record.info.claim_id.clone());
+        state.measured_waits.insert(id, sample.clone());
         let contention = &mut state.contention;
         contention.record_dequeued(now, &wait.lock, wait.since, Some(sample));
     }
@@ -392,7 +395,11 @@ impl LeaderTelemetryState {
             span: self.wait_span(table, record, blocker.as_ref()),
             blocked_by: blocker.map(|claim| claim.info.claim_id.as_str().into()),
         };
-        self.waits.insert(record.claim, wait);
+        // The search for earlier waits may have found this claim too.
+        if let Some(twin) = self.waits.insert(record.claim, wait) {
+            self.contention
+                .record_dequeued(now, &twin.lock, twin.since, None);
+        }
     }
 
     /// Records a wait that ended without a grant.
@@ -401,6 +408,26 @@ impl LeaderTelemetryState {
             wait.span.set_attribute(names::LOCK_OUTCOME, "left");
             self.contention
                 .record_dequeued(now, &wait.lock, wait.since, None);
+        }
+    }
+
+    /// An entry with more records than the history keeps hides the ends of some waits and recalls. A search starts only when it
+    /// will remove half of a map, so its cost for each claim is constant.
+    fn forget_missed_ends(&mut self, now: Instant, table: &Table) {
+        let sizes = table.sizes();
+        if self.waits.len() > 2 * sizes.waiting {
+            let has_ended = |claim: &ClaimRef, _: &mut ObservedWait| {
+                let stage = table.claim(*claim).map(|it| &it.stage);
+                !matches!(stage, Some(ClaimStage::Waiting { .. }))
+            };
+            for (_, wait) in self.waits.extract_if(.., has_ended) {
+                self.contention
+                    .record_dequeued(now, &wait.lock, wait.since, None);
+            }
+        }
+        if self.recalled_since.len() > 2 * sizes.delegations {
+            self.recalled_since
+                .retain(|claim, _| table.is_delegated(*claim));
         }
     }
 

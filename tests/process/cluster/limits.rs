@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use sidelock::sidecar::service::{ClaimAnswer, Sidecar, TraceContext};
 use sidelock::table::id::ClaimId;
 use sidelock_testkit::cluster::child::TimedCommand;
@@ -257,4 +258,44 @@ async fn a_full_cluster_of_a_fleet_refuses_only_its_own_locks() {
     assert_eq!(claim("more", "{eu}/more").await.body["code"], "table-full");
     assert_eq!(claim("elsewhere", "{us}/a").await.status, 201);
     pod.release("c0").await;
+}
+
+#[tokio::test]
+async fn a_wait_whose_grant_the_history_has_dropped_does_not_count_for_ever() {
+    let cluster = TestCluster::of(1)
+        .flags(&["--history-records", "1"])
+        .start()
+        .await;
+    let pod = cluster.pod().flags(&["--no-delegations"]).start().await;
+    pod.take("other", "other").await;
+    pod.take("writer", "report").await;
+    let until = async |path: &str, is_reached: &dyn Fn(&Value) -> bool| {
+        let look = async || is_reached(&cluster.get(1, path).await?.1["items"]).then_some(());
+        cluster.until(path, look).await;
+    };
+    let until_waiters = async |count: u64| {
+        until("/v1/contention", &|items| items[0]["waiters"] == count).await;
+    };
+    until("/v1/history", &|items| {
+        items[0].is_object() && items[1].is_null()
+    })
+    .await;
+    let read = |id| {
+        pod.put(
+            id,
+            json!({ "lock": "report", "mode": "shared", "wait_ms": 45_000 }),
+        )
+    };
+    // Each reader joins in an entry of its own, but one entry grants both.
+    let second = async {
+        until_waiters(1).await;
+        read("second").await
+    };
+    let release = async {
+        until_waiters(2).await;
+        pod.release("writer").await;
+    };
+    let (first, second, ()) = tokio::join!(read("first"), second, release);
+    assert_eq!((first.status, second.status), (201, 201));
+    until_waiters(0).await;
 }

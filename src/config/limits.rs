@@ -73,6 +73,10 @@ pub const TUNNELS_PER_CONNECTION_MAX: usize = 4;
 pub const TUNNEL_CHUNK_BYTES: usize = 16 * 1024;
 /// Tunnels (sidecar connections that a node relays) that `GET /v1/cluster` lists for each node. It counts all of them.
 pub const TUNNELS_LISTED_MAX: usize = 100;
+/// Addresses of present and former members in each of a node's caches. A full cache starts again empty.
+pub const PEER_ADDRESSES_MAX: usize = 256;
+/// The same for the IP addresses of nodes, in nodes and sidecars. The nodes of the largest fleet fit.
+pub const NODE_NAMES_MAX: usize = 16_384;
 /// Longest `wait_ms`: one hour. Proxies and people give up earlier; others send `wait_forever`.
 pub const WAIT_MS_MAX: u64 = 3_600_000;
 /// Longest `min_hold_ms` of a claim that is not durable: the longest lease, because the claim must live that long.

@@ -175,6 +175,8 @@ impl KeyMerger {
     ) -> Value {
         let id_of = |key: &Value| key.get("kid").unwrap_or(key).to_string();
         let stored_set = parse(text(&stored["jwks.json"]).as_bytes()).unwrap_or_default();
+        let stored_ids = Vec::from_iter(items(&stored_set["keys"]).iter().map(id_of));
+        self.last_seen.retain(|id, _| stored_ids.contains(id));
         let mut keys = BTreeMap::new();
         for key in items(&stored_set["keys"]) {
             let last_seen = *self.last_seen.entry(id_of(key)).or_insert(now);
@@ -226,6 +228,7 @@ mod tests {
             (10, keys(&["a"]), keys(&["a", "b"])),
             (300, keys(&["b"]), keys(&["a", "b"])),
             (310, keys(&["b"]), keys(&["b"])),
+            (315, keys(&["b"]), keys(&["b"])),
         ] {
             let now = Instant::from_boot(Duration::from_secs(second));
             data = merger.merge(now, &data, "issuer", published);
@@ -235,6 +238,7 @@ mod tests {
                 "{second}"
             );
         }
+        assert_eq!(merger.last_seen.len(), 1);
     }
 
     #[test]

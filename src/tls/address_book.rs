@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 
 use parking_lot::Mutex;
+use sidelock_config::limits::NODE_NAMES_MAX;
 use tokio::sync::watch;
 
 /// The socket address at which each `HOST:PORT` was last reached or reported.
 pub type KnownAddresses = BTreeMap<String, SocketAddr>;
 
-/// Has an entry for each node that was ever known.
 #[derive(Debug, Default)]
 pub(crate) struct AddressBook {
     entries: Mutex<HashMap<String, Entry>>,
@@ -82,8 +82,12 @@ impl AddressBook {
     /// Others need no help with a name that is an IP address.
     pub fn publish(&self, name: &str, address: SocketAddr) {
         if name.parse::<SocketAddr>().is_err() {
-            self.known
-                .send_if_modified(|known| known.insert(name.to_owned(), address) != Some(address));
+            self.known.send_if_modified(|known| {
+                if known.len() >= NODE_NAMES_MAX {
+                    known.clear();
+                }
+                known.insert(name.to_owned(), address) != Some(address)
+            });
         }
     }
 
@@ -93,6 +97,9 @@ impl AddressBook {
 
     fn with_entry<R>(&self, name: &str, act: impl FnOnce(&mut Entry) -> R) -> R {
         let mut entries = self.entries.lock();
+        if entries.len() >= NODE_NAMES_MAX {
+            entries.clear();
+        }
         act(entries.entry(name.to_owned()).or_default())
     }
 }
@@ -126,5 +133,16 @@ mod tests {
         assert_eq!(book.candidates(NAME, vec![at(1)]), [2, 1].map(at));
         book.record_use(NAME, at(1));
         assert!(!book.avoid_last_used(NAME), "the other one has failed");
+    }
+
+    #[test]
+    fn a_full_book_still_learns_addresses() {
+        let (book, address) = (AddressBook::default(), ([127, 0, 0, 1], 1).into());
+        for node in 0..=2 * NODE_NAMES_MAX {
+            book.learn(&format!("node-{node}:1"), address, 1);
+        }
+        assert!(book.has_learned(&format!("node-{}:1", 2 * NODE_NAMES_MAX)));
+        assert!(!book.has_learned("node-0:1"));
+        assert!(book.subscribe().borrow().len() <= NODE_NAMES_MAX);
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sidelock_config::limits::NODE_NAMES_MAX;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -17,7 +18,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(100);
 
 type LookupFn = dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
-/// Remembers the addresses of each name. There are as many entries as nodes were ever known.
+/// Remembers the addresses of each name.
 pub(crate) struct Resolver {
     lookup: Arc<LookupFn>,
     names: Mutex<HashMap<(String, u16), watch::Sender<NameState>>>,
@@ -63,6 +64,9 @@ impl Resolver {
     /// Starts a look-up, unless one is under way.
     fn start_lookup(&self, host: &str, port: u16) -> io::Result<watch::Receiver<NameState>> {
         let mut names = self.names.lock();
+        if names.len() >= NODE_NAMES_MAX {
+            names.clear();
+        }
         let name = names.entry((host.to_owned(), port)).or_default();
         if name.send_if_modified(|name| !std::mem::replace(&mut name.is_pending, true)) {
             let (lookup, host, sender) = (Arc::clone(&self.lookup), host.to_owned(), name.clone());

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::peer_client::PeerClient;
+use sidelock_config::limits::PEER_ADDRESSES_MAX;
 use sidelock_mutants::{self as mutants, Mutant};
 
 /// The outcome of the last call to each member, by its `HOST:PORT`. A member whose host is an IP address is never reported.
@@ -32,8 +33,17 @@ impl AddressExchange {
         answered.collect()
     }
 
+    fn with_room(&self) -> MutexGuard<'_, BTreeMap<String, LastCall>> {
+        let mut calls = self.0.lock();
+        if calls.len() >= PEER_ADDRESSES_MAX {
+            calls.clear();
+        }
+        calls
+    }
+
     pub fn record_failure(&self, address: &str) {
-        self.0.lock().insert(address.to_owned(), LastCall::Failed);
+        self.with_room()
+            .insert(address.to_owned(), LastCall::Failed);
     }
 
     /// Uses the member's report only for members that do not answer: other nodes may be in another network.
@@ -43,7 +53,7 @@ impl AddressExchange {
         address: &str,
         report: &BTreeMap<String, String>,
     ) {
-        let mut calls = self.0.lock();
+        let mut calls = self.with_room();
         match client.socket_address(address) {
             Some(found) => calls.insert(address.to_owned(), LastCall::AnsweredAt(found)),
             None => calls.remove(address),

@@ -8,10 +8,11 @@ use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint, Error};
 
 use crate::timings::{RaftTimings, STORE_TIMEOUT};
+use sidelock_config::limits::PEER_ADDRESSES_MAX;
 use sidelock_tls::connector::Connector;
 use sidelock_tls::node_mark::NODE_WINDOW_BYTES;
 
-/// One shared connection for each address that was ever known.
+/// One shared connection for each address.
 #[derive(Debug, Clone)]
 pub struct PeerChannels {
     connector: Connector,
@@ -61,6 +62,9 @@ impl PeerChannels {
             .keep_alive_timeout(self.timings.keep_alive_interval())
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(self.connector.clone());
+        if channels.len() >= PEER_ADDRESSES_MAX {
+            channels.clear();
+        }
         channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }

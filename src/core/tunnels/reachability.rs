@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
 
+use sidelock_config::limits::PEER_ADDRESSES_MAX;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::v1;
 use sidelock_wire::v1::tunnel_client::TunnelClient;
@@ -21,7 +22,6 @@ const RESULT_TTL: Duration = Duration::from_millis(300);
 /// When the last probe ended, and why it failed.
 type LastProbe = tokio::sync::Mutex<Option<(Instant, Result<(), String>)>>;
 
-/// Has an entry for each address that a member ever had.
 pub(super) struct Reachability {
     connector: Connector,
     probes: Mutex<BTreeMap<String, Arc<LastProbe>>>,
@@ -40,6 +40,9 @@ impl Reachability {
     pub async fn check(&self, address: &str, ping_timeout: Duration) -> Result<(), String> {
         let last = {
             let mut probes = self.probes.lock();
+            if probes.len() >= PEER_ADDRESSES_MAX {
+                probes.clear();
+            }
             Arc::clone(probes.entry(address.to_owned()).or_default())
         };
         let mut last = last.lock().await;

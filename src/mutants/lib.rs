@@ -195,6 +195,10 @@ mutants! {
     LateDeadlockHasVictim by "rules a_deadlock_has_no_victim_if_another_entry_follows_the_check",
     /// The table does not report contradicting lock orders.
     InversionMissed by "model",
+    /// A full lock order evicts its oldest edge, even if that is still in use.
+    UsedOrderEvicted by "rules a_full_lock_order_evicts_the_edge_seen_longest_ago",
+    /// Names without a class push the orders of classes out.
+    PlainNamesEvictClasses by "rules a_full_lock_order_evicts_the_edge_seen_longest_ago",
     /// A lock opens at once after the death of its holder.
     LockDelaySkipped by "model",
     /// A second death shortens a running lock-delay.

@@ -6,14 +6,51 @@ use std::sync::Arc;
 use crate::id::{ClaimId, LockName, OwnerId, Revision};
 use crate::team::Team;
 
-/// The first path segment of a lock's name, such as `orders` in `orders/42`. If a policy orders the locks of a prefix, all
-/// segments that the prefix touches, such as `prod/deploy`. A sidecar's name prefix comes before the first segment:
-/// `shop/orders`.
+/// Each of these ends a part of a name.
+const SEPARATORS: [char; 2] = ['/', ':'];
+
+/// Defines the class of a lock for the history, the metrics and the lock order: the start of its name up to and including the
+/// separator that ends the first part. The sidecar's name prefix comes before that part. A name with only one part has no class.
+pub(crate) fn class_prefix<'a>(name: &'a str, name_prefix: &str) -> Option<&'a str> {
+    let own = name.strip_prefix(name_prefix).unwrap_or(name);
+    let own = own.trim_start_matches(SEPARATORS);
+    let end = own.find(SEPARATORS)?;
+    Some(&name[..=name.len() - own.len() + end])
+}
+
+/// The class of a lock as users see it: `shop/orders` for `shop/orders:42` under the name prefix `shop/`.
+pub fn class_name<'a>(name: &'a str, name_prefix: &str) -> Option<&'a str> {
+    let prefix = class_prefix(name, name_prefix)?;
+    Some(prefix[..prefix.len() - 1].trim_start_matches('/'))
+}
+
+/// A group of locks in the lock order, usually a [`class_name`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockClass(Arc<str>);
 
 impl LockClass {
-    /// The class of a lock. A name that consists of slashes is its own class.
+    /// A lock without a class stands for itself. `declared` is the start of the name that a policy orders, or empty. The class
+    /// extends over all parts that it touches, such as `prod/deploy`.
+    pub(crate) fn new(lock: &LockName, team: &Team, declared: &str) -> Self {
+        let name = lock.as_str();
+        let class_end = class_prefix(name, &team.0).map_or(name.len(), |it| it.len() - 1);
+        let covered = class_end.max(declared.trim_end_matches(SEPARATORS).len());
+        let end = name[covered..]
+            .find(SEPARATORS)
+            .map_or(name.len(), |at| covered + at);
+        match name[..end].trim_matches('/') {
+            "" => Self(name.into()),
+            class => Self(class.into()),
+        }
+    }
+
+    /// Whether this is the lock's whole name.
+    pub(crate) fn is_all_of(&self, lock: &LockName) -> bool {
+        lock.as_str().trim_matches('/').len() <= self.0.len()
+    }
+
+    /// The first path segment. A name that consists of slashes is its own class. This and the next two functions are the rules
+    /// before [`crate::version::Feature::RecentOrders`].
     pub fn of(lock: &LockName) -> Self {
         let mut segments = lock.as_str().split('/');
         let first = segments.find(|segment| !segment.is_empty());
@@ -77,16 +114,6 @@ impl fmt::Debug for LockClass {
     }
 }
 
-/// The start of a name up to and including the `/` or `:` that ends its first part. The team's prefix comes before that part.
-/// `None` if the name has only one part.
-pub(crate) fn class_prefix<'a>(lock: &'a LockName, team: &Team) -> Option<&'a str> {
-    let name = lock.as_str();
-    let own = name.strip_prefix(&*team.0).unwrap_or(name);
-    let own = own.trim_start_matches(['/', ':']);
-    let end = own.bytes().position(|byte| matches!(byte, b'/' | b':'))?;
-    Some(&name[..=name.len() - own.len() + end])
-}
-
 /// An owner held a lock of one class while it took a lock of another class.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockOrderEdge {
@@ -94,10 +121,13 @@ pub struct LockOrderEdge {
     pub count: u64,
     /// The first observation.
     pub sample: LockOrderSample,
+    /// The revision of the latest repetition since [`crate::version::Feature::RecentOrders`]. 0 if there was none.
+    pub last_seen: Revision,
     /// The team of the first observation.
     pub team: Team,
     /// The classes of the cycle that this edge closed, beginning with the two classes of this edge. Each class was
     /// held while the next was taken, and the last while the first was taken. Empty if the edge closed no cycle.
+    /// Other edges of the cycle may have been evicted since this one was last seen.
     pub closed_cycle: Arc<[LockClass]>,
 }
 
@@ -156,8 +186,32 @@ mod tests {
             ("shop/order-17", "shop/", None),
             ("//", "", None),
         ] {
+            assert_eq!(class_prefix(name, team), class, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_lock_order_uses_the_class_unless_a_policy_divides_it() {
+        for (name, team, declared, class) in [
+            ("user:17", "", "", "user"),
+            ("/orders/1:2", "", "", "orders"),
+            (":1:user", "", "", ":1"),
+            ("shop:bücher:7", "shop:", "", "shop:bücher"),
+            ("shop/order-17", "shop/", "", "shop/order-17"),
+            ("shop/user:17", "shop/", "shop/", "shop/user"),
+            ("lock:user:17", "", "lock:user:", "lock:user"),
+            ("all/db/1", "long-name/", "all/d", "all/db"),
+            ("shop//", "shop/", "", "shop"),
+            ("//", "", "/", "//"),
+        ] {
             let lock = LockName::parse(name).unwrap();
-            assert_eq!(class_prefix(&lock, &Team(team.into())), class, "{name}");
+            let found = LockClass::new(&lock, &Team(team.into()), declared);
+            assert_eq!(found.as_str(), class, "{name}");
+            if declared.is_empty() {
+                let expected = (!found.is_all_of(&lock)).then_some(class);
+                assert_eq!(class_name(name, team), expected, "{name}");
+            }
+            assert_eq!(LockClass::parse(class), Some(found));
         }
     }
 

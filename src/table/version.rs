@@ -101,6 +101,8 @@ pub enum Feature {
     Sweeps,
     /// A policy's `max_claims` also counts the claims that await consent.
     CountedConsents,
+    /// A full lock order evicts the edge seen longest ago, and `:` ends its classes too. Before, it refused new edges.
+    RecentOrders,
     /// A renewal of a durable claim also applies while the claim waits, and a shorter `ttl_ms` is remembered for later renewals.
     RenewedTerms,
     /// The field [`crate::command::LeaseRenewal::is_confirmation`]. Before, a second confirmation kept a grant from being given back.
@@ -155,6 +157,7 @@ impl Feature {
             | Self::Sweeps => 4,
             Self::CountedConsents
             | Self::JointClaimsEvicted
+            | Self::RecentOrders
             | Self::RenewedTerms
             | Self::RepeatedConfirmations
             | Self::PausedDelegations

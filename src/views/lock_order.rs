@@ -15,7 +15,7 @@ use sidelock_table::views::diagnostics::{DeclaredOrder, LockOrderView};
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LockOrderItem)]
 pub struct OrderEdgeBody<'a> {
-    /// The class of the held lock. The class is the first part of a lock's name, up to the slash. If a policy orders the locks
+    /// The class of the held lock. The class is the first part of a lock's name, up to `/` or `:`. If a policy orders the locks
     /// of a prefix, the class is the prefix. It begins with the name prefix of the sidecar that took the lock.
     #[schema(example = "orders")]
     pub before: &'a str,
@@ -121,7 +121,7 @@ pub struct LockOrderBody<'a> {
     pub declared: Vec<DeclaredOrderBody<'a>>,
     /// The inversions, sorted by the class of the held lock.
     pub inversions: Vec<InversionBody<'a>>,
-    /// The number of observations that were dropped because memory is bounded; absent if none was.
+    /// The number of observed orders that were dropped because memory is bounded; absent if none was.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub missed: Option<u64>,

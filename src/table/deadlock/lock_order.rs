@@ -7,20 +7,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::order_index::EdgeKey;
 use crate::apply::policy::longest_prefix;
 use crate::claim::LockRequest;
 use crate::collections::work_budget::WorkBudget;
 use crate::effect::Effect;
-use crate::id::{ClaimRef, LockName, Revision, SessionId};
+use crate::id::{ClaimRef, LockName, Revision};
 use crate::lock_class::{LockClass, LockOrderEdge, LockOrderInversion, LockOrderSample};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::state::lock_table::{StoredKey, Table};
 use crate::team::Team;
+use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
-/// How many edges are kept, at about 300 bytes each. A lock name without a path is a class of its own, so programs can
-/// create any number of classes. Further edges of the largest team are counted but not kept.
+/// How many edges are kept, at about 500 bytes each.
 pub const ORDER_EDGES_MAX: usize = 4_096;
 /// How many locks of an owner are checked at a grant. The locks of its newest claims count. Otherwise an owner with
 /// thousands of locks would pay for all of them at each grant.
@@ -55,7 +56,7 @@ impl Table {
         let held = held.take(CHECKED_LOCKS_MAX);
         let held = held.filter(|held| !self.is_delegated(*held) && !self.is_min_hold(*held));
         let held = held.flat_map(|held| self.claims[&held].locks.iter());
-        let held = self.locks_by_class(claim_ref.session, held.take(CHECKED_LOCKS_MAX));
+        let held = self.locks_by_class(claim_ref, held.take(CHECKED_LOCKS_MAX));
         if held.is_empty() {
             return;
         }
@@ -73,7 +74,7 @@ impl Table {
             identity: self.identity_of(claim_ref),
             revision,
         };
-        let taken = self.locks_by_class(claim_ref.session, requests.iter());
+        let taken = self.locks_by_class(claim_ref, requests.iter());
         let pairs = held.iter().flat_map(|held| {
             let others = taken.iter().filter(move |taken| taken.0 != held.0);
             others.map(move |taken| (held, taken))
@@ -98,40 +99,76 @@ impl Table {
         context: &mut ApplyContext,
         search: &mut WorkBudget,
         team: &Team,
-        key: (LockClass, LockClass),
+        key: EdgeKey,
         sample: LockOrderSample,
     ) {
         context.budget.spend(1);
-        if let Some(edge) = self.lock_order.get_mut(&key) {
-            edge.count += 1;
-        } else if self.lock_order.len() >= ORDER_EDGES_MAX && !self.evict_order_edge(search, team) {
+        if self.lock_order.contains_key(&key) {
+            return self.repeat_order_edge(search, key, sample.revision);
+        }
+        let has_room = self.has(Feature::RecentOrders)
+            || self.lock_order.len() < ORDER_EDGES_MAX
+            || self.evict_newest_edge(search, team);
+        if !has_room {
             self.counters.missed_order_edges += 1;
             return;
-        } else if !search.has_remaining() {
+        }
+        if !search.has_remaining() {
             return;
-        } else {
-            let closed_cycle = self.closed_cycle(search, &key);
-            self.report_inversion(context, &key, &closed_cycle, &sample);
-            let edge = LockOrderEdge {
-                count: 1,
-                sample,
-                team: team.clone(),
-                closed_cycle,
-            };
-            self.insert_order_edge(key.clone(), edge);
+        }
+        let closed_cycle = self.closed_cycle(search, &key);
+        self.report_inversion(context, &key, &closed_cycle, &sample);
+        // After the search, because the victim may be part of the cycle.
+        if self.lock_order.len() >= ORDER_EDGES_MAX {
+            self.evict_least_recent_edge(team);
+        }
+        let edge = LockOrderEdge {
+            count: 1,
+            sample,
+            last_seen: Revision(0),
+            team: team.clone(),
+            closed_cycle,
+        };
+        self.insert_order_edge(key.clone(), edge);
+        self.dirty_keys
+            .record_put(StoredKey::LockOrder(key.0, key.1), true);
+    }
+
+    fn repeat_order_edge(&mut self, search: &mut WorkBudget, key: EdgeKey, at: Revision) {
+        let evicts = self.has(Feature::RecentOrders);
+        let is_outdated = evicts && search.has_remaining() && self.has_broken_cycle(search, &key);
+        let cycle = is_outdated.then(|| self.closed_cycle(search, &key));
+        let edge = self
+            .lock_order
+            .get_mut(&key)
+            .expect("the caller has found it");
+        edge.count += 1;
+        if let Some(cycle) = cycle {
+            edge.closed_cycle = cycle;
+        }
+        if evicts {
+            self.order_index.set_last_seen(&key, edge, at);
         }
         // The storage writes changed keys in batches, so thousands of counts of one edge cost one write.
         self.dirty_keys.insert(StoredKey::LockOrder(key.0, key.1));
     }
 
+    /// Whether the cycle that an edge closed has lost an edge. An eviction does not check this: it would have to read all cycles.
+    fn has_broken_cycle(&self, search: &mut WorkBudget, key: &EdgeKey) -> bool {
+        self.counters.missed_order_edges > 0
+            && steps(&self.lock_order[key].closed_cycle).any(|(before, after)| {
+                search.spend(1);
+                !self
+                    .lock_order
+                    .contains_key(&(before.clone(), after.clone()))
+            })
+    }
+
     /// Returns whether the edge existed.
-    pub(crate) fn insert_order_edge(
-        &mut self,
-        key: (LockClass, LockClass),
-        edge: LockOrderEdge,
-    ) -> bool {
+    pub(crate) fn insert_order_edge(&mut self, key: EdgeKey, edge: LockOrderEdge) -> bool {
         let age = (edge.sample.revision, key.clone());
         self.order_edges_by_team.insert(&edge.team, age, 1);
+        self.order_index.insert(&key, &edge);
         self.lock_order.insert(key, edge).is_some()
     }
 
@@ -142,18 +179,42 @@ impl Table {
         self.order_edges_by_team.weights().of(team) + 1 >= most
     }
 
-    /// Makes room for an edge of a smaller team. The largest team loses its newest edge, because a reported cycle consists of
-    /// older ones.
-    fn evict_order_edge(&mut self, search: &mut WorkBudget, team: &Team) -> bool {
+    /// Makes room for an edge of a team, at its own cost unless another team is larger.
+    fn evict_least_recent_edge(&mut self, team: &Team) {
+        let own = self.has_most_order_edges(team).then_some(team);
+        let largest = self.order_edges_by_team.largest().map(|(team, _)| team);
+        let mut teams = own.into_iter().chain(largest);
+        if let Some(victim) = teams
+            .find_map(|it| self.order_index.next_victim(it))
+            .cloned()
+        {
+            self.remove_order_edge(victim);
+        }
+    }
+
+    fn remove_order_edge(&mut self, key: EdgeKey) {
+        let edge = self
+            .lock_order
+            .remove(&key)
+            .expect("an indexed edge exists");
+        let age = (edge.sample.revision, key.clone());
+        self.order_edges_by_team.remove(&edge.team, &age, 1);
+        self.order_index.remove(&key, &edge);
+        self.counters.missed_order_edges += 1;
+        self.dirty_keys
+            .record_removal(StoredKey::LockOrder(key.0, key.1));
+    }
+
+    /// Makes room for an edge of a smaller team, before [`Feature::RecentOrders`]. The largest team loses its newest edge, because
+    /// a reported cycle consists of older ones.
+    fn evict_newest_edge(&mut self, search: &mut WorkBudget, team: &Team) -> bool {
         if self.has_most_order_edges(team) || !search.has_remaining() {
             return false;
         }
         let largest = self.order_edges_by_team.largest();
-        let newest = largest.and_then(|(team, edges)| Some((team.clone(), edges.last()?.clone())));
-        let Some((largest, age)) = newest else {
+        let Some((since, victim)) = largest.and_then(|(_, edges)| edges.last()) else {
             return false;
         };
-        let (since, victim) = &age;
         let first = (*since, (LockClass::before_all(), LockClass::before_all()));
         let teams = self.order_edges_by_team.teams();
         for (_, key) in teams.flat_map(|(_, edges)| edges.range(&first..)) {
@@ -162,11 +223,7 @@ impl Table {
                 return false;
             }
         }
-        self.lock_order.remove(victim);
-        self.order_edges_by_team.remove(&largest, &age, 1);
-        self.counters.missed_order_edges += 1;
-        let (_, (before, after)) = age;
-        self.dirty_keys.insert(StoredKey::LockOrder(before, after));
+        self.remove_order_edge(victim.clone());
         true
     }
 
@@ -174,7 +231,7 @@ impl Table {
     fn report_inversion(
         &self,
         context: &mut ApplyContext,
-        (before, after): &(LockClass, LockClass),
+        (before, after): &EdgeKey,
         closed_cycle: &Arc<[LockClass]>,
         sample: &LockOrderSample,
     ) {
@@ -191,12 +248,13 @@ impl Table {
     }
 
     /// Every new edge is checked for an inversion.
-    fn closed_cycle(
-        &self,
-        search: &mut WorkBudget,
-        edge: &(LockClass, LockClass),
-    ) -> Arc<[LockClass]> {
+    fn closed_cycle(&self, search: &mut WorkBudget, edge: &EdgeKey) -> Arc<[LockClass]> {
         if mutants::is_active(Mutant::InversionMissed) {
+            return Arc::default();
+        }
+        if self.has(Feature::RecentOrders)
+            && !self.order_index.may_lead_to(search, &edge.1, &edge.0)
+        {
             return Arc::default();
         }
         self.find_order_cycle(search, edge)
@@ -206,7 +264,7 @@ impl Table {
     fn find_order_cycle(
         &self,
         search: &mut WorkBudget,
-        (before, after): &(LockClass, LockClass),
+        (before, after): &EdgeKey,
     ) -> Arc<[LockClass]> {
         let mut reached_from: BTreeMap<&LockClass, &LockClass> = BTreeMap::new();
         let mut seen = BTreeSet::from([after]);
@@ -235,17 +293,22 @@ impl Table {
     /// The first lock of each class.
     fn locks_by_class<'a>(
         &self,
-        session: SessionId,
+        claim: ClaimRef,
         requests: impl Iterator<Item = &'a LockRequest>,
     ) -> BTreeMap<LockClass, LockName> {
         let mut classes = BTreeMap::new();
         for LockRequest { name, .. } in requests {
-            let name_prefix = self.sessions.get(&session).map_or("", |it| &it.name_prefix);
-            let class = match longest_prefix(&self.declared_prefixes, name.as_str()) {
-                Some((prefix, ())) if prefix.len() > name_prefix.len() => {
-                    LockClass::under(name, prefix)
+            let declared = longest_prefix(&self.declared_prefixes, name.as_str());
+            let declared = declared.map_or("", |(prefix, ())| prefix);
+            let class = if self.has(Feature::RecentOrders) {
+                LockClass::new(name, &self.team_of_claim(claim), declared)
+            } else {
+                let session = self.sessions.get(&claim.session);
+                let name_prefix = session.map_or("", |it| &it.name_prefix);
+                match declared.len() > name_prefix.len() {
+                    true => LockClass::under(name, declared),
+                    false => LockClass::after(name, name_prefix),
                 }
-                _ => LockClass::after(name, name_prefix),
             };
             classes.entry(class).or_insert_with(|| name.clone());
         }
@@ -267,7 +330,10 @@ impl Table {
     }
 }
 
-fn has_step(cycle: &[LockClass], (before, after): &(LockClass, LockClass)) -> bool {
-    let mut steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
-    steps.any(|step| step == (before, after))
+fn has_step(cycle: &[LockClass], (before, after): &EdgeKey) -> bool {
+    steps(cycle).any(|step| step == (before, after))
+}
+
+fn steps(cycle: &[LockClass]) -> impl Iterator<Item = (&LockClass, &LockClass)> {
+    cycle.iter().zip(cycle.iter().cycle().skip(1))
 }

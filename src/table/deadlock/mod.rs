@@ -4,5 +4,6 @@ pub mod detection;
 pub mod found_deadlock;
 mod links;
 pub mod lock_order;
+pub(crate) mod order_index;
 pub(crate) mod wait_changes;
 pub mod wait_graph;

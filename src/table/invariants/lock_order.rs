@@ -8,6 +8,7 @@ use crate::claim::EndCause;
 use crate::id::LockName;
 use crate::invariants::lookup::ensure;
 use crate::state::lock_table::{HistoryEvent, Table};
+use crate::version::Feature;
 
 const EDGES_MAX: usize = 4_096;
 
@@ -20,7 +21,7 @@ pub(crate) fn lock_order_is_valid(table: &Table) -> Result<(), String> {
         let sample = &edge.sample;
         let right = before != after
             && edge.count > 0
-            && sample.revision <= table.counters.revision
+            && sample.revision.max(edge.last_seen) <= table.counters.revision
             && is_in_class(&sample.held, before.as_str())
             && is_in_class(&sample.taken, after.as_str());
         ensure(right, || {
@@ -30,8 +31,9 @@ pub(crate) fn lock_order_is_valid(table: &Table) -> Result<(), String> {
     Ok(())
 }
 
-/// Each reported inversion is a cycle of edges, and the edges without a reported inversion form no cycle.
+/// Each reported inversion is a cycle of edges, unless some were evicted. The edges without a reported inversion form no cycle.
 pub(crate) fn inversions_match_cycles(table: &Table) -> Result<(), String> {
+    let may_have_evicted = table.has(Feature::RecentOrders) && table.lock_order.len() == EDGES_MAX;
     for (key, edge) in table
         .lock_order
         .iter()
@@ -48,7 +50,7 @@ pub(crate) fn inversions_match_cycles(table: &Table) -> Result<(), String> {
             let edge_key = ((*before).clone(), (*after).clone());
             !table.lock_order.contains_key(&edge_key)
         });
-        ensure(begins && broken.is_none(), || {
+        ensure(begins && (broken.is_none() || may_have_evicted), || {
             format!("{key:?} does not close the cycle {:?}", edge.closed_cycle)
         })?;
     }
@@ -133,5 +135,5 @@ fn is_in_class(lock: &LockName, class: &str) -> bool {
         return lock.as_str() == class;
     }
     let rest = bare.strip_prefix(class);
-    !class.is_empty() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    !class.is_empty() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ':']))
 }

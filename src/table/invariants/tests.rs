@@ -258,6 +258,7 @@ fn lock_class(name: &str) -> LockClass {
 fn add_order_edge(table: &mut Table, before: &str, after: &str, closes: &[&str]) {
     let edge = LockOrderEdge {
         count: 1,
+        last_seen: Revision(0),
         sample: LockOrderSample {
             held: lock_name(&format!("{before}/1")),
             taken: lock_name(after),

@@ -2,6 +2,7 @@
 
 use super::lookup::ensure;
 use crate::collections::shares::EvictionOrder;
+use crate::deadlock::order_index::OrderIndex;
 use crate::state::claim_counts::ClaimCounts;
 use crate::state::history_rings::HistoryRings;
 use crate::state::lock_table::Table;
@@ -27,11 +28,15 @@ pub(super) fn usage_agrees_with_objects(table: &Table) -> Result<(), String> {
     for (at, record) in &table.history {
         records.insert(&record.team, *at, record.footprint());
     }
+    let mut order_index = OrderIndex::default();
     for (key, edge) in &table.lock_order {
+        order_index.insert(key, edge);
         edges.insert(&edge.team, (edge.sample.revision, key.clone()), 1);
     }
     ensure(
-        table.history_by_team == records && table.order_edges_by_team == edges,
+        table.history_by_team == records
+            && table.order_edges_by_team == edges
+            && table.order_index == order_index,
         || "the shares of history or lock order differ from their objects".to_owned(),
     )?;
     rings_agree_with_history(table)

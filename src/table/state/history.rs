@@ -56,7 +56,7 @@ impl HistoryRecord {
         let mut classes = self
             .locks
             .iter()
-            .map(|it| class_prefix(&it.name, &self.team));
+            .map(|it| class_prefix(it.name.as_str(), &self.team.0));
         let first = classes.next().flatten();
         first
             .filter(|_| classes.all(|other| other == first))

@@ -20,6 +20,7 @@ use crate::collections::rare::{HasEmpty, Rare};
 use crate::collections::shares::EvictionOrder;
 use crate::collections::work_budget::EntryBudget;
 use crate::command::{Closure, GrantHints, Policy};
+use crate::deadlock::order_index::OrderIndex;
 use crate::deadlock::wait_changes::WaitChanges;
 use crate::durable::ended_ids::{EndedId, EndedIds};
 use crate::durable::lease::{Lease, Leases};
@@ -90,6 +91,7 @@ pub struct Table {
     pub(crate) lock_order: BTreeMap<(LockClass, LockClass), LockOrderEdge>,
     /// In the order of their first observations. Derived from `lock_order`.
     pub(crate) order_edges_by_team: EvictionOrder<(Revision, (LockClass, LockClass))>,
+    pub(crate) order_index: OrderIndex,
     /// Derived from `claims`.
     pub(crate) waiting_claims: BTreeSet<ClaimRef>,
     /// How many claims are delegations. Derived from `delegation_states`.
@@ -529,6 +531,7 @@ impl PartialEq for Table {
             deadlock_records,
             lock_order,
             order_edges_by_team,
+            order_index,
             waiting_claims,
             delegation_count,
             deferred_queues,
@@ -574,6 +577,7 @@ impl PartialEq for Table {
             && *history_by_team == other.history_by_team
             && *history_gaps == other.history_gaps
             && *order_edges_by_team == other.order_edges_by_team
+            && *order_index == other.order_index
             && *deadlock_records == other.deadlock_records
             && *lock_order == other.lock_order
             && *waiting_claims == other.waiting_claims

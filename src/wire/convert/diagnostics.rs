@@ -6,6 +6,7 @@ use super::error::{
 use super::field::{decode_team, millis};
 use super::read::name_requests;
 use crate::{convert_struct, message_field, v1};
+use sidelock_table::id::Revision;
 use sidelock_table::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use sidelock_table::views::diagnostics::{
     DeadlockPage, DeadlockView, DeclaredOrder, HolderDetails, LockExplanation, LockOrderView,
@@ -96,6 +97,7 @@ pub(super) fn encode_order_edge(
         after: after.to_owned(),
         count: edge.count,
         sample: Some((&edge.sample).into()),
+        last_seen: edge.last_seen.0,
         team: edge.team.0.to_string(),
         closed_cycle: edge.closed_cycle.iter().map(LockClass::to_string).collect(),
     }
@@ -111,6 +113,7 @@ impl TryFrom<v1::LockOrderEdge> for LockOrderEdge {
         Ok(Self {
             count: edge.count,
             sample: sample.try_into()?,
+            last_seen: Revision(edge.last_seen),
             team: decode_team(edge.team),
             closed_cycle: closes.collect::<ConvertResult<_>>()?,
         })

@@ -24,6 +24,7 @@ const CAPACITY: &[(&str, &str, &str)] = &[
     ("table", "HOLDERS_SHOWN_MAX", "Holders that are listed when you read a lock"),
     ("table", "QUEUE_SHOWN_MAX", "Waiters that are listed when you read a lock"),
     ("table", "CYCLE_EDGES_MAX", "Claims that are listed in the report of a deadlock"),
+    ("table", "ORDER_EDGES_MAX", "Observed [lock orders](policies.md#the-order-of-locks) that a cluster remembers. A new one replaces the one seen longest ago"),
     ("table", "APP_TEXT_BYTES_MAX", "Bytes that Sidelock keeps of each string in a claim's field `app`"),
     ("table", "CLUSTERS_MAX", "Clusters of a fleet"),
     ("core", "GRPC_CONNECTIONS_BASE", "Connections to one node from sidecars and other nodes. The node accepts one connection for each 44 KiB of its memory limit, but never fewer than this number"),

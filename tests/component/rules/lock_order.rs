@@ -7,6 +7,7 @@ use sidelock_table::deadlock::lock_order::ORDER_EDGES_MAX;
 use sidelock_table::id::*;
 use sidelock_table::lock_class::LockOrderInversion;
 use sidelock_table::state::lock_table::{HistoryEvent, StoredKey, StoredObject};
+use sidelock_table::version::NEWEST;
 use sidelock_table::views::diagnostics::CLAIMS_COUNTED_MAX;
 use sidelock_table::views::diagnostics::DeadlockRange;
 use sidelock_table::views::name_filter::NameFilter;
@@ -199,6 +200,102 @@ fn the_number_of_recorded_lock_orders_is_limited() {
     assert_eq!(missed, seen - ORDER_EDGES_MAX as u64);
     let objects: BTreeMap<StoredKey, StoredObject> = test.table.objects().collect();
     assert_eq!(Table::load(objects).as_ref(), Ok(&test.table));
+}
+
+/// The classes of each listed inversion.
+fn cycles(test: &TestTable) -> Vec<String> {
+    let cycles = test.table.lock_order_edges().map(|it| &it.2.closed_cycle);
+    let cycles = cycles.filter(|it| !it.is_empty());
+    cycles
+        .map(|it| Vec::from_iter(it.iter().map(|class| class.as_str())).join(" "))
+        .collect()
+}
+
+#[test]
+fn a_full_lock_order_evicts_the_edge_seen_longest_ago() {
+    let (mut test, session) = TestTable::of_version(NEWEST);
+    let team = (session, "");
+    for locks in [["cron:1", "report/1"], ["a", "b"], ["x", "y"], ["y", "x"]] {
+        test.nest(team, locks);
+    }
+    for number in 0..ORDER_EDGES_MAX {
+        test.nest(team, [&format!("order-{number}"), "stock/1"]);
+        if number == 100 {
+            test.nest(team, ["a", "b"]);
+            test.nest(team, ["y", "x"]);
+        }
+    }
+    let kept = edges(&test);
+    assert_eq!(kept.len(), ORDER_EDGES_MAX);
+    assert!(!kept.contains(&edge("x", "y", 1)) && !kept.contains(&edge("order-2", "stock", 1)));
+    assert_eq!(cycles(&test), ["y x"]);
+    test.check_whole();
+
+    // The first of these contradicts the very edge that it evicts. Nothing contradicts the last any more.
+    for locks in [
+        ["stock/1", "order-3"],
+        ["b", "a"],
+        ["report/2", "cron:2"],
+        ["y", "x"],
+    ] {
+        test.nest(team, locks);
+    }
+    assert_eq!(cycles(&test), ["b a", "report cron", "stock order-3"]);
+    test.check_whole();
+}
+
+#[test]
+fn a_lock_order_that_was_full_before_the_upgrade_reports_again() {
+    let (mut test, session) = TestTable::of_version(4);
+    let policy = Policy {
+        after: vec!["job:build:".into()],
+        ..Policy::default()
+    };
+    test.policy("job:deploy:", policy);
+    let team = (session, "");
+    for number in 0..ORDER_EDGES_MAX {
+        test.nest(
+            team,
+            [&format!("user:{number}"), &format!("order:{number}")],
+        );
+    }
+    for (version, expected) in [(4, &[][..]), (5, &["b a", "order user"])] {
+        test.apply_unchecked(&Command::SetTableVersion(version));
+        for locks in [
+            ["user:1", "order:1"],
+            ["order:2", "user:2"],
+            ["a", "b"],
+            ["b", "a"],
+        ] {
+            test.nest(team, locks);
+        }
+        assert_eq!(cycles(&test), expected);
+        let stores_recency = test
+            .table
+            .lock_order_edges()
+            .any(|it| it.2.last_seen != Revision(0));
+        assert!(version == 5 || !stores_recency);
+    }
+    take(&mut test, session, "job:deploy:1", "anna");
+    assert_eq!(
+        inversions(&take(&mut test, session, "job:build:1", "anna")).len(),
+        1
+    );
+    assert!(edges(&test).contains(&edge("job:deploy", "job:build", 1)));
+    test.check_whole();
+}
+
+#[test]
+fn an_inversion_over_many_classes_is_found() {
+    let (mut test, session) = TestTable::of_version(NEWEST);
+    for at in 0..40 {
+        assert!(cycles(&test).is_empty());
+        test.nest(
+            (session, ""),
+            [&format!("c{at}:1"), &format!("c{}:2", (at + 1) % 40)],
+        );
+    }
+    assert_eq!(cycles(&test)[0].split(' ').count(), 40);
 }
 
 #[test]

@@ -305,7 +305,7 @@ fn a_team_with_too_many_lock_orders_leaves_room_for_another() {
         for number in 0..ORDER_EDGES_MAX + 10 {
             test.nest(
                 (staging, "staging/"),
-                [&format!("order:{number}"), &format!("stock:{number}")],
+                [&format!("order-{number}"), &format!("stock-{number}")],
             );
         }
         test.nest((prod, "prod/"), ["accounts/1", "ledger/1"]);

@@ -521,6 +521,7 @@ fn order_edge() -> impl Strategy<Value = (LockClass, LockClass, LockOrderEdge)> 
             let edge = LockOrderEdge {
                 team: Team("shop/".into()),
                 count,
+                last_seen: Revision(!revision),
                 sample: LockOrderSample {
                     held,
                     taken,

@@ -17,7 +17,12 @@ pub struct LockOrder {
 
 impl LockOrder {
     /// Records the orders that the grant of a claim shows. Returns the new edges that close a cycle, with its length.
-    pub fn record_grant(&mut self, claims: &[Claim], claim: &Claim) -> Vec<(Edge, usize)> {
+    pub fn record_grant(
+        &mut self,
+        claims: &[Claim],
+        claim: &Claim,
+        version: u32,
+    ) -> Vec<(Edge, usize)> {
         let same = |other: &&Claim| {
             let is_same = other.name.session == claim.name.session && other.owner == claim.owner;
             is_same && !other.waits() && !other.is_min_hold()
@@ -26,12 +31,12 @@ impl LockOrder {
             .iter()
             .filter(same)
             .flat_map(|other| &other.locks)
-            .map(|request| class(&request.name))
+            .map(|request| class(&request.name, version))
             .collect();
         let taken: BTreeSet<String> = claim
             .locks
             .iter()
-            .map(|request| class(&request.name))
+            .map(|request| class(&request.name, version))
             .collect();
         let mut inverted = Vec::new();
         for before in &held {
@@ -64,7 +69,8 @@ impl LockOrder {
     }
 }
 
-fn class(name: &LockName) -> String {
-    let first = name.as_str().split('/').next();
+fn class(name: &LockName, version: u32) -> String {
+    let is_separator = |it| it == '/' || (it == ':' && version >= 5);
+    let first = name.as_str().split(is_separator).next();
     first.expect("split() returns at least one part").to_owned()
 }

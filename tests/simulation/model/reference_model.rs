@@ -742,7 +742,9 @@ impl ReferenceModel {
                 other.overtakes += 1;
             }
         }
-        let inversions = self.lock_order.record_grant(&self.claims, &claim);
+        let inversions = self
+            .lock_order
+            .record_grant(&self.claims, &claim, self.table_version);
         let inversions = inversions.into_iter();
         self.effects
             .extend(inversions.map(|(edge, len)| ComparedEffect::Inverted(edge, len)));

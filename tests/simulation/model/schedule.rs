@@ -178,7 +178,7 @@ const PROFILES: &[Profile] = &[
     },
 ];
 
-pub const LOCKS: &[&str] = &["a", "ab", "abc", "b", "ba"];
+pub const LOCKS: &[&str] = &["a", "ab", "abc", "b", "b:a"];
 pub const PREFIXES: &[&str] = &["", "a", "ab", "b"];
 
 /// The profile, and a random number for each step.

@@ -79,7 +79,9 @@ pub struct DeclaredOrderBody<'a> {
     #[schema(example = "stock/")]
     pub after: &'a str,
     /// What happens to a claim that contradicts the order.
-    pub order: OrderRule,
+    // A text, so that commands can read the rules of later releases.
+    #[schema(value_type = OrderRule)]
+    pub order: &'a str,
 }
 
 impl<'a> From<&'a DeclaredOrder> for DeclaredOrderBody<'a> {
@@ -88,8 +90,8 @@ impl<'a> From<&'a DeclaredOrder> for DeclaredOrderBody<'a> {
             before: &declared.before,
             after: &declared.after,
             order: match declared.is_enforced {
-                true => OrderRule::Enforce,
-                false => OrderRule::Warn,
+                true => "enforce",
+                false => "warn",
             },
         }
     }

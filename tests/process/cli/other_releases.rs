@@ -116,6 +116,15 @@ fn the_types_read_what_the_two_previous_releases_describe() {
 }
 
 #[test]
+fn a_lock_order_may_have_a_rule_of_a_later_release() {
+    let schemas = schemas_of("edb67f6");
+    let mut answer = sample(&schemas, &schemas["LockOrder"], 1);
+    answer["declared"][0]["order"] = json!("delay");
+    let read: LockOrderBody = parse(&answer).unwrap();
+    assert_eq!(read.declared[0].order, "delay");
+}
+
+#[test]
 fn only_responses_may_have_unknown_fields() {
     let policy = json!({"prefix": "a/", "ttl_ms": {"max": 500, "min": 1}});
     let read: PolicyBody = parse(&policy).unwrap();

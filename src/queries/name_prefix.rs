@@ -67,7 +67,7 @@ impl NamePrefix {
     }
 
     /// What the cluster has before the names that start with an app's text.
-    pub(crate) fn before(&self, text: &str) -> &str {
+    pub fn before(&self, text: &str) -> &str {
         match self.shared.iter().any(|it| text.starts_with(it)) {
             true => "",
             false => &self.own,

@@ -28,6 +28,8 @@ pub enum TelemetryEvent {
     ClaimEnded {
         /// The first lock of the claim.
         lock: LockName,
+        /// The other locks of the claim.
+        other_locks: Vec<LockName>,
         /// The final state.
         state: ClaimState,
         /// The reason.
@@ -240,6 +242,7 @@ impl TelemetryLog {
         let is_traced = claim.trace.traceparent.is_some() && held.is_some();
         events.push(TelemetryEvent::ClaimEnded {
             lock: lock.name.clone(),
+            other_locks: other_locks(claim),
             state: how.state,
             reason: how.reason,
             held,

@@ -28,6 +28,8 @@ use crate::platform::{file_descriptors, host};
 use crate::queries::NamePrefix;
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
+use crate::telemetry::metrics::class_metrics::METRIC_CLASSES_DEFAULT;
+use crate::telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use crate::tls::learned_authorities;
 
 /// Run the sidecar that serves the API to local apps
@@ -112,6 +114,9 @@ pub struct Args {
     /// Second address that serves only /livez, /readyz and /metrics
     #[arg(long, value_name = "ADDR", env = "SIDELOCK_ADMIN", value_parser = address::parse_socket_address)]
     admin: Option<SocketAddr>,
+    /// How many classes of locks have metrics of their own, up to 255. With 0, metrics name no class
+    #[arg(long, value_name = "N", env = "SIDELOCK_METRIC_CLASSES", default_value_t = METRIC_CLASSES_DEFAULT)]
+    metric_classes: u8,
     /// Allow apps to break locks
     #[arg(long, env = "SIDELOCK_OPERATOR_ROUTES", value_parser = BoolishValueParser::new())]
     operator_routes: bool,
@@ -174,6 +179,7 @@ pub async fn run(args: Args) -> CommandResult {
         tls: args.tls.load_credentials()?,
         token_file: args.token_file.map(TokenFile::new),
         region: args.region.into(),
+        metrics: SidecarMetrics::new(args.metric_classes).into(),
         ..driver::Config::new(args.core.concat(), identity)
     };
     config.lock_manager.session_ttl = args.session_ttl;

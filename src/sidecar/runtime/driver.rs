@@ -559,7 +559,7 @@ impl Driver {
         let mut copy = self.policy_copy();
         if let Some(policies) = copy.update(frame)? {
             let own = self.name_prefix.own_policies(&policies);
-            self.telemetry.set_wait_budgets(&own);
+            self.telemetry.set_policies(&own);
             self.policies.replace(policies);
         }
         Ok(())

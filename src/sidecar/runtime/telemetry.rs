@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::service::{QueueEntry, Sampling};
+use crate::service::{ClaimReason, ClaimState, QueueEntry, Sampling};
 use crate::telemetry_event::{EndedWait, TelemetryEvent, TracedHold};
 use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
 use sidelock_platform::clock::Instant;
@@ -16,6 +16,7 @@ use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::team::Team;
 use sidelock_table::views::contention::FailedAttempts;
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
+use sidelock_telemetry::metrics::class_metrics::ClassEvent;
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_telemetry::metrics::wait_budgets::WaitBudgets;
 use sidelock_telemetry::names;
@@ -101,9 +102,25 @@ impl SidecarTelemetry {
     }
 
     /// The policies of the cluster have changed.
-    pub(crate) fn set_wait_budgets(&self, policies: &PolicySet) {
+    pub(crate) fn set_policies(&self, policies: &PolicySet) {
         let counters = self.metrics.wait_budget_exceeded();
         self.state.lock().wait_budgets.replace(policies, counters);
+        let prefixes = policies.keys().map(|prefix| &**prefix);
+        self.metrics
+            .classes()
+            .prefer(self.name_prefix.own(), prefixes);
+    }
+
+    fn record_by_class(
+        &self,
+        now: Instant,
+        first: &LockName,
+        others: &[LockName],
+        event: ClassEvent,
+    ) {
+        let names = std::iter::once(first).chain(others).map(LockName::as_str);
+        let locks = names.map(|name| (self.name_prefix.before(name), name));
+        self.metrics.classes().record(now, locks, event);
     }
 
     /// Returns whether the wait exceeds a budget.
@@ -119,8 +136,16 @@ impl SidecarTelemetry {
     fn record_event(&self, tracked: &mut TelemetryState, now: Instant, event: TelemetryEvent) {
         match event {
             TelemetryEvent::ClaimQueued(lock) => tracked.contention.record_queued(now, &lock),
-            TelemetryEvent::AttemptFailed(attempt) => tracked.record_attempt(now, *attempt),
+            TelemetryEvent::AttemptFailed(attempt) => {
+                if attempt.refused_tries > 0 && !attempt.info.is_candidate() {
+                    self.record_by_class(now, &attempt.lock.name, &[], ClassEvent::TryRefused);
+                }
+                tracked.record_attempt(now, *attempt);
+            }
             TelemetryEvent::WaitAbandoned(wait) => {
+                if wait.outcome == ClaimReason::WaitTimeout.as_str() {
+                    self.record_by_class(now, &wait.lock, &wait.other_locks, ClassEvent::TimedOut);
+                }
                 let since = wait.queue_entry.queued_at;
                 let is_over_budget =
                     self.check_wait_budget(&tracked.wait_budgets, &wait, now.since(since));
@@ -136,6 +161,7 @@ impl SidecarTelemetry {
             }
             TelemetryEvent::ClaimEnded {
                 lock,
+                other_locks,
                 state,
                 reason,
                 held,
@@ -144,6 +170,10 @@ impl SidecarTelemetry {
                 self.metrics.record_end(state.as_str(), held);
                 if let Some(held) = held {
                     tracked.contention.record_hold(now, &lock, held);
+                    // A cancelled grant has reached no app.
+                    let is_lost = !matches!(state, ClaimState::Released | ClaimState::Cancelled);
+                    let event = ClassEvent::HoldEnded { held, is_lost };
+                    self.record_by_class(now, &lock, &other_locks, event);
                 }
                 if let Some(span) = traced.and_then(|id| tracked.hold_spans.remove(&id)) {
                     let held = held.unwrap_or_default();
@@ -186,6 +216,8 @@ impl SidecarTelemetry {
         let trace_id = exported.unwrap_or_else(|| waited.trace.linkable_id());
         let exemplar = if has_trace { &*trace_id } else { "" };
         self.metrics.record_wait(waited.waited, exemplar);
+        let event = ClassEvent::GrantedAfter(waited.waited);
+        self.record_by_class(now, &waited.lock, &waited.other_locks, event);
         if let Some(took) = waited.handover_time {
             self.metrics.record_handover(took, exemplar);
         }

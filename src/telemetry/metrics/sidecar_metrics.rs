@@ -8,6 +8,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 
+use super::class_metrics::{ClassMetrics, METRIC_CLASSES_DEFAULT};
 use super::registry::{
     ClaimStateLabels, FloatGauge, IntegerGauge, OptionalGauge, Registry, TracedHistogram,
 };
@@ -25,6 +26,7 @@ pub struct SidecarMetrics {
     wait: TracedHistogram,
     wait_budget_exceeded: BudgetCounters,
     hold: Histogram,
+    classes: ClassMetrics,
     handover: TracedHistogram,
     recalls: Counter,
     jeopardy: Counter,
@@ -124,6 +126,13 @@ const END_STATES: [&str; 5] = ["released", "expired", "lost", "cancelled", "revo
 
 impl Default for SidecarMetrics {
     fn default() -> Self {
+        Self::new(METRIC_CLASSES_DEFAULT)
+    }
+}
+
+impl SidecarMetrics {
+    /// Up to `class_limit` classes of locks get series of their own.
+    pub fn new(class_limit: u8) -> Self {
         let mut registry = Registry::default();
         registry.register_process();
         let decisions: Family<OutcomeLabels, Counter> =
@@ -147,6 +156,7 @@ impl Default for SidecarMetrics {
             wait_budget_exceeded: registry
                 .register("sidelock_wait_budget_exceeded", BudgetCounters::default()),
             hold: registry.seconds_histogram("sidelock_hold_seconds"),
+            classes: ClassMetrics::new(&mut registry, class_limit),
             handover: registry.traced_histogram("sidelock_hand_over_seconds"),
             recalls: registry.register("sidelock_recalls", Counter::default()),
             undelivered_grants: registry
@@ -180,9 +190,7 @@ impl Default for SidecarMetrics {
             registry,
         }
     }
-}
 
-impl SidecarMetrics {
     /// Counts a response. Streams count when they start.
     pub fn record_request(&self, route: &'static str, method: &'static str, status: u16) {
         let labels = RequestLabels {
@@ -237,6 +245,10 @@ impl SidecarMetrics {
         if let Some(held) = held {
             self.hold.observe(held.as_secs_f64());
         }
+    }
+
+    pub fn classes(&self) -> &ClassMetrics {
+        &self.classes
     }
 
     pub fn record_recall(&self) {

@@ -4,7 +4,7 @@ import re
 from typing import NamedTuple
 
 # Grafana's variables. The test scrapes every second, so 10 seconds contain ten scrapes.
-VARIABLES = {"$__rate_interval": "10s", "$cluster": ".*"}
+VARIABLES = {"$__rate_interval": "10s", "$cluster": ".*", "$class": ".*"}
 
 # The chart records these.
 ABSENT = {"sidelock:backup_overdue:seconds", "sidelock:drill_overdue:seconds"}

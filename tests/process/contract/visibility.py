@@ -6,11 +6,12 @@ import time
 import urllib.parse
 
 from cell import becomes, promise
-from claims import waiting_promise
+from claims import SHORT_TTL_MS, waiting_promise
 from deployment import eventually
 from differences import LOCAL_WAITS, PUBLIC_VALUE, SECRET_ID
 from kinds import equal
 from pykit import lock_path, read
+from pykit.production import NAME_PREFIX
 
 HOLD_MS = 200
 # Sidecar and node start their measurements at different moments.
@@ -182,6 +183,17 @@ def metrics(cell):
     cell.pass_on(holder, waiter)
     equal(waiter.release(), "released")
     becomes(lambda: values(*gauges, *counters), [0, 0, ended + 2, holds + 2, waits + 1])
+
+    def of_class(*names):
+        return values(*(f'class_{name}{{class="{NAME_PREFIX}app"}}' for name in names))
+
+    becomes(lambda: of_class("hold_seconds_count", "wait_seconds_count", "losses_total"), [holds + 2, waits + 1, 0])
+    cell.take(sidecar, cell.other_lock, ttl_ms=SHORT_TTL_MS)
+    holder = cell.take(sidecar)
+    equal(cell.claim(sidecar).request(), "lock-held")
+    equal(cell.waiter(sidecar, wait_ms=300).request(), "wait-timeout")
+    equal(holder.release(), "released")
+    becomes(lambda: of_class("refused_tries_total", "timeouts_total", "losses_total"), [1, 1, 1])
 
 
 @promise("spans")

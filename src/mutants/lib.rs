@@ -130,7 +130,7 @@ mutants! {
     /// The long poll of a durable waiter stays with a leader that was replaced.
     WaitsStayWithOldLeader by "quorum 5",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 34",
+    ReconfirmedGrantKept by "quorum 41",
     /// The table drops the value and the lease with which a waiting claim is renewed.
     WaiterRenewalDropped by "quorum 1",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
@@ -167,7 +167,7 @@ mutants! {
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
     /// An operator gets the handover of another operator's move.
-    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 14",
+    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 20",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.
@@ -299,11 +299,11 @@ mutants! {
     PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
     // Slow disks and networks.
     /// Nodes start the next election while the votes of the last one wait for an fsync.
-    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 37",
     /// A candidate wins before its own vote is durable.
-    OwnVoteUnsynced by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    OwnVoteUnsynced by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 11",
     /// A leader detaches all sessions as soon as its lease has expired.
-    DoubtDetaches by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    DoubtDetaches by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 3",
     /// A leader goes on pausing before each entry although the disks have recovered.
     RecoveredDisksThrottled by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// A joint membership or a replacement stays unfinished when its caller or its leader has gone.
@@ -317,9 +317,9 @@ mutants! {
     /// A node that catches up gets its entries on the connection of the heartbeats.
     BulkSharesConnection by "cluster a_node_catches_up_over_a_thin_link",
     /// A leader stays although its disk or its network is clearly worse than that of a follower.
-    LimpingLeaderStays by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    LimpingLeaderStays by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 4",
     /// A slow leader whose transfer has failed stands for election before its followers.
-    LimpingLeaderStandsAgain by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    LimpingLeaderStandsAgain by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 6",
     /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.
     SlowClusterUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// The promise for a durable claim lacks the time that its request has waited in the leader's queue.
@@ -374,7 +374,7 @@ mutants! {
     /// A full store evicts from the smallest team.
     SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
     /// A team finds the durable claims of other teams by any id.
-    TeamsShareIds by "quorum 8",
+    TeamsShareIds by "quorum 10",
     /// The denial of a waiter ends a claim that was granted meanwhile.
     DenialEndsHolder by "rules a_denial_ends_a_waiter_and_never_a_holder",
     /// A narrower closure keeps a wider one from revoking.

@@ -17,6 +17,8 @@
 - {name: unknown key in keeper, values: {keeper: {replicas: 2}}, refused: replicas}
 - {name: "unknown key in the keeper's image", values: {keeper: {image: {name: a}}}, refused: name}
 - {name: unknown key in networkPolicy, values: {networkPolicy: {egress: []}}, refused: egress}
+- {name: unknown key in a network peer, values: {networkPolicy: {sidecars: [{pods: {}}]}}, refused: pods}
+- {name: unknown key in a selector, values: {networkPolicy: {operators: [{podSelector: {labels: {}}}]}}, refused: labels}
 - {name: unknown key in monitoring, values: {monitoring: {grafana: {}}}, refused: grafana}
 - {name: unknown key in podMonitor, values: {monitoring: {podMonitor: {every: 1m}}}, refused: every}
 - {name: unknown key in dashboards, values: {monitoring: {dashboards: {folder: a}}}, refused: folder}

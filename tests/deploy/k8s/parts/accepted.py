@@ -17,8 +17,6 @@ INVALID_VALUES = {
     'unknown field "keys"': {"core": {"tolerations": [{"keys": "a"}]}},
     'unknown field "from"': {"core": {"env": [{"name": "A", "value": "b", "from": "c"}]}},
     "expected string": {"core": {"env": [{"name": "A", "value": 1}]}},
-    'unknown field "pods"': {"networkPolicy": {"sidecars": [{"pods": {}}]}},
-    'unknown field "labels"': {"networkPolicy": {"operators": [{"podSelector": {"labels": {}}}]}},
     "must specify a peer": {"networkPolicy": {"operators": [{}]}},
     "cidr": {"networkPolicy": {"sidecars": [{"ipBlock": {"cidr": "10.0.0.1"}}]}},
 }

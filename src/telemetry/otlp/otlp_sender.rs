@@ -33,6 +33,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
 /// A mistaken `Retry-After` must not end the export for good.
 const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// Spans are dropped after a minute by default, so a longer pause would leave them no second attempt.
+const SPANS_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// An answer contains a number and a sentence.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
@@ -108,12 +110,21 @@ impl OtlpSender {
             Ok(response) => return self.accepted(response),
             Err(failure) => failure,
         };
-        otlp_failure::record();
+        // For spans, the metric and its alert count lost batches, not attempts.
+        let is_spans = matches!(self.signal, Signal::Traces);
+        if !is_spans || matches!(failure.retry, Retry::Never) {
+            otlp_failure::record();
+        }
         self.report(failure.cause);
         let backoff = equal_jitter(self.backoff.advance(), rand::random_range);
         match failure.retry {
             Retry::After(pause) => {
-                tokio::time::sleep(pause.clamp(backoff, REQUESTED_PAUSE_MAX)).await
+                let max = if is_spans {
+                    SPANS_PAUSE_MAX
+                } else {
+                    REQUESTED_PAUSE_MAX
+                };
+                tokio::time::sleep(pause.clamp(backoff, max)).await
             }
             Retry::WithBackoff if !is_last => {
                 stopping

@@ -152,6 +152,10 @@ impl<'a> LockOrderBody<'a> {
         });
         let inversions = view.edges.iter().map(|(_, _, edge)| edge);
         let inversions = inversions.filter(|edge| !edge.closed_cycle.is_empty());
+        // An edge that was evicted closes its cycle a second time when it returns.
+        let mut listed = BTreeSet::new();
+        let inversions = inversions
+            .filter(|edge| listed.insert(BTreeSet::from_iter(cycle_edges(&edge.closed_cycle))));
         Self {
             items: items.collect(),
             declared: view.declared.iter().map(Into::into).collect(),

@@ -117,7 +117,12 @@ impl Query for ListDeadlockCycles {
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let range = self.rest.unwrap_or(DeadlockRange::newest(GROUPED_MAX));
-        self.group(source.read(|table| table.deadlocks_in(range, visible)))
+        let page = source.read(|table| table.deadlocks_in(range, visible));
+        match self.rest {
+            // `merge` groups a later part. Cut to the limit first, it could lose the repeats of an earlier part's cycles.
+            Some(_) => page,
+            None => self.group(page),
+        }
     }
 
     fn next_part(&self, output: &Self::Output) -> Option<Self> {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::order_index::EdgeKey;
+use super::order_index::{EdgeKey, has_single_lock};
 use crate::apply::policy::longest_prefix;
 use crate::claim::LockRequest;
 use crate::collections::work_budget::WorkBudget;
@@ -31,6 +31,9 @@ const GRANT_EDGES_MAX: usize = 256;
 /// How many edges the search for inversions reads at one grant. A new order beyond that is recorded when it is
 /// observed again.
 const CYCLE_SEARCH_MAX: usize = 2 * ORDER_EDGES_MAX;
+/// How many edges the search reads for a name without a class, once the list is full. With such names, almost every grant can
+/// bring a new order, for ever.
+const SINGLE_LOCK_SEARCH_MAX: usize = 64;
 
 impl Table {
     /// Every observed order of two classes: the class that was held, then the class that was taken.
@@ -116,10 +119,16 @@ impl Table {
         if !search.has_remaining() {
             return;
         }
-        let closed_cycle = self.closed_cycle(search, &key);
+        let is_full = self.lock_order.len() >= ORDER_EDGES_MAX;
+        let steps_max =
+            (is_full && has_single_lock(&key, &sample)).then_some(SINGLE_LOCK_SEARCH_MAX);
+        let Some(closed_cycle) = self.closed_cycle(search, &key, steps_max) else {
+            self.counters.missed_order_edges += 1;
+            return;
+        };
         self.report_inversion(context, &key, &closed_cycle, &sample);
         // After the search, because the victim may be part of the cycle.
-        if self.lock_order.len() >= ORDER_EDGES_MAX {
+        if is_full {
             self.evict_least_recent_edge(team);
         }
         let edge = LockOrderEdge {
@@ -137,7 +146,9 @@ impl Table {
     fn repeat_order_edge(&mut self, search: &mut WorkBudget, key: EdgeKey, at: Revision) {
         let evicts = self.has(Feature::RecentOrders);
         let is_outdated = evicts && search.has_remaining() && self.has_broken_cycle(search, &key);
-        let cycle = is_outdated.then(|| self.closed_cycle(search, &key));
+        let cycle = is_outdated
+            .then(|| self.closed_cycle(search, &key, None))
+            .flatten();
         let edge = self
             .lock_order
             .get_mut(&key)
@@ -247,17 +258,29 @@ impl Table {
         }
     }
 
-    /// Every new edge is checked for an inversion.
-    fn closed_cycle(&self, search: &mut WorkBudget, edge: &EdgeKey) -> Arc<[LockClass]> {
+    /// Every new edge is checked for an inversion. `None` if that takes more than `steps_max`.
+    fn closed_cycle(
+        &self,
+        search: &mut WorkBudget,
+        edge: &EdgeKey,
+        steps_max: Option<usize>,
+    ) -> Option<Arc<[LockClass]>> {
         if mutants::is_active(Mutant::InversionMissed) {
-            return Arc::default();
+            return Some(Arc::default());
         }
-        if self.has(Feature::RecentOrders)
-            && !self.order_index.may_lead_to(search, &edge.1, &edge.0)
-        {
-            return Arc::default();
+        let (before, after) = edge;
+        if self.has(Feature::RecentOrders) {
+            if self
+                .lock_order
+                .contains_key(&(after.clone(), before.clone()))
+            {
+                return Some([before.clone(), after.clone()].into());
+            }
+            if !self.order_index.may_lead_to(search, after, before) {
+                return Some(Arc::default());
+            }
         }
-        self.find_order_cycle(search, edge)
+        self.find_order_cycle(search, edge, steps_max)
     }
 
     /// A shortest cycle that a new edge would close. Empty if there is none.
@@ -265,7 +288,9 @@ impl Table {
         &self,
         search: &mut WorkBudget,
         (before, after): &EdgeKey,
-    ) -> Arc<[LockClass]> {
+        steps_max: Option<usize>,
+    ) -> Option<Arc<[LockClass]>> {
+        let last_step = steps_max.map(|max| search.used() + max);
         let mut reached_from: BTreeMap<&LockClass, &LockClass> = BTreeMap::new();
         let mut seen = BTreeSet::from([after]);
         let mut todo = VecDeque::from([after]);
@@ -277,9 +302,12 @@ impl Table {
                 let mut classes: Vec<LockClass> = path.cloned().collect();
                 classes.rotate_left(1); // the path begins at `before`: move `before` to its end, then reverse it
                 classes.reverse();
-                return classes.into();
+                return Some(classes.into());
             }
             for next in self.classes_taken_under(class) {
+                if last_step == Some(search.used()) {
+                    return None;
+                }
                 search.spend(1);
                 if seen.insert(next) {
                     reached_from.insert(next, class);
@@ -287,7 +315,7 @@ impl Table {
                 }
             }
         }
-        Arc::default()
+        Some(Arc::default())
     }
 
     /// The first lock of each class.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::collections::work_budget::WorkBudget;
 use crate::id::Revision;
-use crate::lock_class::{LockClass, LockOrderEdge};
+use crate::lock_class::{LockClass, LockOrderEdge, LockOrderSample};
 use crate::team::Team;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -91,9 +91,13 @@ impl OrderIndex {
     }
 }
 
-fn group((before, after): &EdgeKey, edge: &LockOrderEdge) -> (Team, EdgeKind) {
-    let is_single = before.is_all_of(&edge.sample.held) || after.is_all_of(&edge.sample.taken);
-    match is_single && !mutants::is_active(Mutant::PlainNamesEvictClasses) {
+pub(crate) fn has_single_lock((before, after): &EdgeKey, sample: &LockOrderSample) -> bool {
+    before.is_all_of(&sample.held) || after.is_all_of(&sample.taken)
+}
+
+fn group(key: &EdgeKey, edge: &LockOrderEdge) -> (Team, EdgeKind) {
+    match has_single_lock(key, &edge.sample) && !mutants::is_active(Mutant::PlainNamesEvictClasses)
+    {
         true => (edge.team.clone(), EdgeKind::SingleLock),
         false => (edge.team.clone(), EdgeKind::Classes),
     }

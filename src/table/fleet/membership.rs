@@ -170,7 +170,8 @@ impl Table {
                     return;
                 }
                 if let Some(oldest) = self.placement.remove_oldest_joint_claim() {
-                    self.dirty_keys.insert(StoredKey::JointClaim(oldest));
+                    self.dirty_keys
+                        .record_removal(StoredKey::JointClaim(oldest));
                 }
             }
             let locks = match first_slot < other_slot {
@@ -182,7 +183,8 @@ impl Table {
                 since: revision,
             };
             self.placement.insert_joint_claim(pair, joint);
-            self.dirty_keys.insert(StoredKey::JointClaim(pair));
+            self.dirty_keys
+                .record_put(StoredKey::JointClaim(pair), true);
         }
     }
 

@@ -286,6 +286,22 @@ fn a_lock_order_that_was_full_before_the_upgrade_reports_again() {
 }
 
 #[test]
+fn a_full_lock_order_of_plain_names_is_searched_only_briefly() {
+    let (mut test, session) = TestTable::of_version(NEWEST);
+    let team = (session, "");
+    for number in 0..ORDER_EDGES_MAX / 2 {
+        test.nest(team, [&format!("outer-{number}"), "a"]);
+        test.nest(team, ["b", &format!("inner-{number}")]);
+    }
+    test.nest(team, ["a", "b"]);
+    assert!(!edges(&test).contains(&edge("a", "b", 1)));
+    assert_eq!(test.table.counters().missed_order_edges, 1);
+    test.nest(team, ["inner-999", "b"]);
+    assert_eq!(cycles(&test), ["inner-999 b"]);
+    test.check_whole();
+}
+
+#[test]
 fn an_inversion_over_many_classes_is_found() {
     let (mut test, session) = TestTable::of_version(NEWEST);
     for at in 0..40 {

@@ -148,6 +148,8 @@ mutants! {
     ListMissesLocalWaiters by "quorum 2",
     /// The wait-for graph lacks the waiters within a sidecar.
     GraphMissesLocalWaiters by "quorum 1",
+    /// An app learns that its claim is queued while the claim waits behind its sidecar's request, where no read finds it.
+    BatchedWaiterAcknowledged by "quorum 0",
     // Policies.
     /// An identity can have more live claims than its policy allows.
     QuotaIgnored by "rules an_identity_has_at_most_the_claims_that_the_policy_allows",

@@ -3,6 +3,7 @@
 use super::local_lock::{Delegation, LocalLock, LocalLockState};
 use super::retention_policy::FIRST_BLOCK_TOKENS;
 use super::store::Delegations;
+use super::waiter_batch::WaiterBatch;
 use crate::ids::{ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::claim::ClaimSummary;
@@ -40,7 +41,7 @@ impl Delegations {
         if let Some(block) = block.filter(|_| !request.missing_in_snapshot) {
             let refill_size = FIRST_BLOCK_TOKENS * 8;
             let delegation = Delegation::new(&request, revision, token, block, refill_size);
-            lock.state = LocalLockState::Delegated(delegation);
+            lock.delegate(delegation);
             self.mark_unsettled(id);
             return GrantEffect::None;
         }
@@ -57,6 +58,7 @@ impl Delegations {
         id: LocalLockId,
         claims_ahead: u32,
         blocked_by: Option<ClaimSummary>,
+        batch: WaiterBatch,
     ) {
         let Some(lock) = self.locks.get_mut(id) else {
             return;
@@ -71,6 +73,7 @@ impl Delegations {
             request: request.clone(),
             claims_ahead,
             blocked_by: blocked_by.map(Box::new),
+            batch,
         };
         self.mark_unsettled(id);
     }

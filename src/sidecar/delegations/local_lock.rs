@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::wait_queue::{LocalWaiter, WaitQueue};
+use super::waiter_batch::WaiterBatch;
 use crate::ids::ClaimKey;
 use crate::recovery::record::LatestTokens;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -65,6 +66,7 @@ pub enum LocalLockState {
         claims_ahead: u32,
         /// One of these claims.
         blocked_by: Option<Box<ClaimSummary>>,
+        batch: WaiterBatch,
     },
     /// The lock is delegated to this sidecar.
     Delegated(Delegation),
@@ -288,6 +290,21 @@ impl LocalLock {
         self.new_waiters = self.waiting_claims().collect();
         // The sidecar does not see what happens to the lock elsewhere.
         self.freed_at = None;
+    }
+
+    /// The cluster has granted the request as a delegation. From now on, reads find the claims that wait here.
+    pub fn delegate(&mut self, delegation: Delegation) {
+        let before = std::mem::replace(&mut self.state, LocalLockState::Delegated(delegation));
+        if let LocalLockState::Queued { batch, .. } = before {
+            let waits = |key: &ClaimKey| self.wait_queue.get(*key).is_some();
+            self.new_waiters
+                .extend(batch.into_unanswered().filter(waits));
+        }
+    }
+
+    /// Whether a waiting claim is in a [`WaiterBatch`].
+    pub fn is_batched(&self, key: ClaimKey) -> bool {
+        matches!(&self.state, LocalLockState::Queued { request, .. } if request.named_claim != key)
     }
 
     /// Waiting claims in order of arrival.

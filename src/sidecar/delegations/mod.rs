@@ -7,3 +7,4 @@ pub mod next_action;
 pub mod retention_policy;
 pub mod store;
 pub mod wait_queue;
+pub mod waiter_batch;

@@ -1,7 +1,7 @@
 //! Derives the next action from the present state of a lock: a grant, a request or a return.
 
 use super::local_lock::{LocalGrant, LocalLockState};
-use super::store::{Delegations, IDLE_DELEGATIONS_MAX};
+use super::store::{Delegations, IDLE_DELEGATIONS_MAX, IDLE_TIMEOUT};
 use crate::claims::lifecycle::LocalGrantFacts;
 use crate::ids::{ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
@@ -86,6 +86,7 @@ impl Delegations {
                 self.mark_unsettled(lock);
             }
         }
+        self.fire_batch_timers(now);
         while let Some((lock, ended)) = self.unsettled.first_key_value() {
             let (lock, ended) = (*lock, *ended);
             if let Some(action) = self.next_step(now, lock, ended, may_grant) {
@@ -93,8 +94,8 @@ impl Delegations {
             }
             self.unsettled.remove(&lock);
         }
-        let (_, lock) = self.locks.longest_idle()?;
-        let is_over = self.next_deadline().is_some_and(|at| at <= now)
+        let (idle_since, lock) = self.locks.longest_idle()?;
+        let is_over = idle_since + IDLE_TIMEOUT <= now
             || self.locks.idle_count() > IDLE_DELEGATIONS_MAX
             || self.locks.is_short_of_memory();
         is_over.then_some(LockAction::Return { lock, ended: None })
@@ -115,8 +116,10 @@ impl Delegations {
             LocalLockState::RequestPending if waits => None,
             LocalLockState::Requested(_) | LocalLockState::Queued { .. } if waits => {
                 // The claim that takes the request over must know before that it is queued.
-                let hand_over = (!lock.can_keep_waiters()).then_some(LockAction::HandOver(id));
-                self.next_new_waiter(id).or(hand_over)
+                let can_keep = lock.can_keep_waiters();
+                self.next_new_waiter(id).or_else(|| {
+                    (!can_keep || self.check_batch(now, id)).then_some(LockAction::HandOver(id))
+                })
             }
             _ => {
                 let request = lock.request().map(|request| request.seq);

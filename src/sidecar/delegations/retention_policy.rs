@@ -85,6 +85,11 @@ impl RetentionPolicy {
         }
     }
 
+    /// When a claim of this sidecar last released a lock, unless the policy has forgotten that.
+    pub fn last_release(&self, lock: &LockName) -> Option<Instant> {
+        self.locks.get(lock)?.last_released
+    }
+
     /// Somebody outside of this sidecar has read a lock.
     pub fn record_external_read(&mut self, lock: &LockName, now: Instant) {
         let usage = self.usage_mut(lock);

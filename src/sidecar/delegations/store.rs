@@ -33,6 +33,8 @@ pub struct Delegations {
     pub(super) unsettled: BTreeMap<LocalLockId, Option<ClaimKey>>,
     /// Delegated locks with waiting claims that could not be granted because the session was not safe.
     pub(super) blocked: BTreeSet<LocalLockId>,
+    /// When to check a batch of waiters. The batch may have ended by then.
+    pub(super) batch_timers: BTreeSet<(Instant, LocalLockId)>,
     /// Set when the sidecar stops.
     pub(super) is_draining: bool,
     pub(super) local_grant_count: u64,
@@ -72,6 +74,7 @@ impl Delegations {
             retention_policy: RetentionPolicy::new(is_enabled, memory),
             unsettled: BTreeMap::new(),
             blocked: BTreeSet::new(),
+            batch_timers: BTreeSet::new(),
             is_draining: false,
             local_grant_count: 0,
         }
@@ -359,10 +362,14 @@ impl Delegations {
         claims
     }
 
-    /// When the next idle delegation goes back.
+    /// When the next idle delegation goes back, or a batch of waiters may end.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let (since, _) = self.locks.longest_idle()?;
-        Some(since + IDLE_TIMEOUT)
+        let idle = self
+            .locks
+            .longest_idle()
+            .map(|(since, _)| since + IDLE_TIMEOUT);
+        let batch = self.batch_timers.first().map(|(at, _)| *at);
+        idle.into_iter().chain(batch).min()
     }
 
     pub(super) fn mark_unsettled(&mut self, id: LocalLockId) {

@@ -262,3 +262,17 @@ fn a_repeated_durable_request_finds_its_claim_although_the_lock_is_overloaded() 
         [(_, DurableRequest::Take(_))]
     ));
 }
+
+#[test]
+fn a_repetition_with_queue_sends_a_deferred_claim_to_the_cluster() {
+    let mut overload = Overload::start(2_000);
+    overload.defer_one();
+    let name = format!("c{}", overload.claims);
+    let caller = overload.bench.claim_later(&name, queueing("hot", WAIT_MS));
+    assert!(overload.bench.response_to(caller).is_none());
+    assert_eq!(overload.answer().len(), 1);
+    assert!(matches!(
+        overload.bench.claim_result(caller),
+        Ok(ClaimAnswer::Queued(_))
+    ));
+}

@@ -610,3 +610,38 @@ fn readers_of_a_lock_that_is_no_longer_delegated_send_separate_claims() {
         matches!(bench.operations.last(), Some((_, Operation::Acquire(it))) if it.locks[0].mode == Mode::Shared)
     );
 }
+
+#[test]
+fn all_waiters_are_sent_before_the_return_of_a_delegation_without_tokens() {
+    let (mut bench, seq) = with_second_request();
+    let grant = Grant {
+        claim: claim_ref(seq),
+        revision: Revision(bench.revision + 1),
+        tokens: vec![token(10)],
+    };
+    let block = TokenBlock::default();
+    bench.reply(
+        seq,
+        OperationReply::Delegated(DelegationGrant { grant, block }),
+    );
+    bench.claim_later("second", waiting("a", 60_000));
+    bench.claim_later("third", waiting("a", 60_000));
+    bench.release("first");
+    let before = sent_count(&mut bench);
+    bench.event(Effect::ResolveRequested {
+        claim: claim_ref(seq),
+    });
+    bench.send();
+    let sent = &bench.operations[before..];
+    assert!(
+        matches!(
+            sent,
+            [
+                (_, Operation::AcquireReserved { .. }),
+                (_, Operation::AcquireReserved { .. }),
+                (_, Operation::ReturnDelegation(_))
+            ]
+        ),
+        "{sent:?}"
+    );
+}

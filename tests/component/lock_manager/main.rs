@@ -1,6 +1,7 @@
 //! Tests of the sidecar's lock manager on virtual time, with a simulated cluster node.
 
 mod async_releases;
+mod batched_waiters;
 mod claim_ids;
 mod deferred_waiters;
 mod delegations;

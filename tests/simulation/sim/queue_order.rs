@@ -224,7 +224,9 @@ fn without_reserved_places_later_claims_go_first() {
 /// The queue never empties, so the sidecar must get its delegation while claims wait: at first, and after a recall.
 #[test]
 fn a_lock_that_one_pod_contends_for_is_granted_locally() {
-    for (priorities, shared_percent) in [(1, 0), (3, 0), (1, 50)] {
+    for (priorities, shared_percent, queue) in
+        [(1, 0, false), (3, 0, false), (1, 50, false), (1, 0, true)]
+    {
         let mut healthy = HealthyWorld::new(0, version::NEWEST);
         for _ in 0..2 {
             for _ in 0..STEPS {
@@ -236,7 +238,7 @@ fn a_lock_that_one_pod_contends_for_is_granted_locally() {
                         Mode::Exclusive
                     };
                     let request = plain_claim(mode, rng.random_range(0..priorities));
-                    healthy.claim(0, request, 10);
+                    healthy.claim(0, ClaimRequest { queue, ..request }, 10);
                 }
                 healthy.step();
             }

@@ -7,6 +7,7 @@ use crate::claims::access::Repeat;
 use crate::claims::claim::Claim;
 use crate::claims::parts::callers::WaitingCaller;
 use crate::claims::parts::placement::Place;
+use crate::claims::parts::withdrawal::Withdrawal;
 use crate::durable::calls::Access;
 use crate::ids::{CallerId, ClaimKey};
 use crate::lock_manager::calls::lookups::repeat_answer;
@@ -92,6 +93,9 @@ impl Step<'_> {
         if let Some(claim) = self.claims.get(key).filter(|it| it.has_ended()) {
             return Completion::Ready(Err(self.ended_error(claim)));
         }
+        if request.queue && self.claims.is(key, |it| it.request.is_same_claim(request)) {
+            self.show_waiter_to_reads(key);
+        }
         let caller = self.new_waiting_caller(request);
         match self.claims.repeat(self.now, key, request, caller) {
             Ok(Repeat::Waits) => {
@@ -111,6 +115,17 @@ impl Step<'_> {
             return self.read_at_cluster(&claim.id.clone(), Duration::ZERO, Access::Repeat);
         }
         Completion::Ready(repeat_answer(self.claim_view(claim)))
+    }
+
+    /// Once an app has the response that its claim is queued, reads must find the claim.
+    fn show_waiter_to_reads(&mut self, key: ClaimKey) {
+        if let Some(lock) = self.batching_lock(key) {
+            self.hand_over_lock(lock);
+        } else if let Some(Withdrawal::Deferred(_) | Withdrawal::Applied(_)) =
+            self.claims.get(key).map(Claim::withdrawal)
+        {
+            self.join_queue(key);
+        }
     }
 
     /// Requests a claim from the cluster by name, in the way that its lease needs.

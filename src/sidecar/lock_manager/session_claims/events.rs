@@ -219,7 +219,7 @@ impl Step<'_> {
         let delegated = delegated.filter(|lock| lock.delegation().is_some());
         match delegated.map(|lock| lock.holders.is_empty()) {
             Some(true) => _ = self.return_delegation(lock),
-            Some(false) => self.hand_over_lock(lock),
+            Some(false) => _ = self.hand_over_lock(lock),
             None => {}
         }
     }

@@ -34,7 +34,7 @@ impl Step<'_> {
                     self.claims.change_placement(key, |it| it.await_return(seq));
                 }
             }
-            LockAction::HandOver(lock) => self.hand_over_lock(lock),
+            LockAction::HandOver(lock) => _ = self.hand_over_lock(lock),
             LockAction::RefillTokens {
                 lock,
                 delegation,
@@ -57,6 +57,14 @@ impl Step<'_> {
 
     /// Moves a claim into the wait queue, or refuses it if it prefers that.
     fn queue_or_refuse(&mut self, waiter: NewWaiter) {
+        if let Some(claim) = self.claims.get(waiter.key).filter(|it| it.queue)
+            && let Some(lock) = self.batching_lock(waiter.key)
+            && !mutants::is_active(Mutant::BatchedWaiterAcknowledged)
+        {
+            return self
+                .delegations
+                .delay_response(self.now, lock, waiter.key, claim.wait_end());
+        }
         let holder = match waiter.blocked_by {
             Blocker::Local(key, delegation) => {
                 let info = self.claims.get(key).map(Claim::info);
@@ -76,9 +84,18 @@ impl Step<'_> {
         self.refuse_claim(waiter.key, ClaimError::Held(contention));
     }
 
-    /// Returns a delegation that nobody uses. Claims that still wait are requested again, and this request is numbered
-    /// before the return. Otherwise claims elsewhere would overtake them, whatever their priorities.
+    /// The lock behind whose queued request a claim waits.
+    pub fn batching_lock(&self, key: ClaimKey) -> Option<LocalLockId> {
+        let lock = self.claims.get(key)?.local_lock()?;
+        self.delegations.get(lock)?.is_batched(key).then_some(lock)
+    }
+
+    /// Returns a delegation that nobody uses. Claims that still wait are requested again, and these requests are numbered
+    /// before the return. Otherwise a read could miss them, and claims elsewhere would overtake them, whatever their priorities.
     pub fn return_delegation(&mut self, lock: LocalLockId) -> Option<Seq> {
+        if self.delegations.get(lock)?.waiter_count() > 1 {
+            return self.hand_over_lock(lock);
+        }
         let back = self.delegations.build_return(self.now, lock);
         let next = self.delegations.get(lock).and_then(LocalLock::next_waiter);
         self.request_again(lock);
@@ -96,7 +113,7 @@ impl Step<'_> {
                 self.session
                     .push_request(self.now, RequestTarget::LocalLock(lock));
             }
-            RequestAgain::Separately => self.hand_over_lock(lock),
+            RequestAgain::Separately => _ = self.hand_over_lock(lock),
         }
     }
 
@@ -136,11 +153,9 @@ impl Step<'_> {
     }
 
     /// From now on, the cluster knows all claims on a lock by name. Claims that hold are named in the return of the
-    /// delegation.
-    pub fn hand_over_lock(&mut self, lock: LocalLockId) {
-        let Some(handed_over) = self.delegations.hand_over(self.now, lock) else {
-            return;
-        };
+    /// delegation, whose number is the result.
+    pub fn hand_over_lock(&mut self, lock: LocalLockId) -> Option<Seq> {
+        let handed_over = self.delegations.hand_over(self.now, lock)?;
         let taken_over = handed_over.request.as_ref().filter(|(_, fits)| *fits);
         let named = taken_over.map(|(request, _)| request.named_claim);
         // The waiters go first, because their reserved places end with the request or the delegation.
@@ -158,15 +173,14 @@ impl Step<'_> {
             Some((request, false)) => self.abandon_grant(request.seq),
             None => {}
         }
-        if let Some(back) = handed_over.delegation_return {
-            let holders = handed_over.holders.iter().filter(|_| retains_holders());
-            let mut holders: Vec<_> = holders.map(|it| (it.key, it.mode, it.token)).collect();
-            // The last one continues the entry of the delegation in the history. That must be the claim that the cluster
-            // has granted.
-            let is_from_cluster = |claim: &Claim| !claim.placement.granted_locally();
-            holders.sort_by_key(|(key, ..)| self.claims.is(*key, is_from_cluster));
-            self.return_with_holders(back, holders);
-        }
+        let back = handed_over.delegation_return?;
+        let holders = handed_over.holders.iter().filter(|_| retains_holders());
+        let mut holders: Vec<_> = holders.map(|it| (it.key, it.mode, it.token)).collect();
+        // The last one continues the entry of the delegation in the history. That must be the claim that the cluster
+        // has granted.
+        let is_from_cluster = |claim: &Claim| !claim.placement.granted_locally();
+        holders.sort_by_key(|(key, ..)| self.claims.is(*key, is_from_cluster));
+        Some(self.return_with_holders(back, holders))
     }
 
     /// Moves a claim from the wait queue here to its place in the cluster's queue.
@@ -194,7 +208,7 @@ impl Step<'_> {
         &mut self,
         mut back: DelegationReturn,
         holders: Vec<(ClaimKey, Mode, Token)>,
-    ) {
+    ) -> Seq {
         let mut keys = Vec::new();
         for (key, mode, token) in holders {
             if let Some(claim) = self.claims.get(key) {
@@ -202,10 +216,11 @@ impl Step<'_> {
                 back.retained.push(claim.to_retained(self.now, mode, token));
             }
         }
-        let (seqs, _) = self.session.push_return(self.now, back);
+        let (seqs, return_seq) = self.session.push_return(self.now, back);
         for (key, seq) in keys.into_iter().zip(seqs) {
             self.claims.place_in_cluster(key, seq);
         }
+        return_seq
     }
 
     /// A claim that the cluster knows by name was granted as a delegation. The sidecar returns the delegation, and the

@@ -2,6 +2,7 @@
 
 use crate::claims::claim::QueueReport;
 use crate::cluster_client::frame::OperationResponse;
+use crate::delegations::waiter_batch::WaiterBatch;
 use crate::ids::{ClaimKey, LocalLockId};
 use crate::lock_manager::responses::{AwaitedReply, CallerResponse};
 use crate::lock_manager::step::Step;
@@ -140,7 +141,11 @@ impl Step<'_> {
             }
             Some(OperationReply::Queued {
                 ahead, blocked_by, ..
-            }) => self.delegations.handle_queued(lock, ahead, blocked_by),
+            }) => {
+                let batch = WaiterBatch::new(self.session.average_delay());
+                self.delegations
+                    .handle_queued(lock, ahead, blocked_by, batch);
+            }
             Some(OperationReply::Refused(refusal)) => self.handle_lock_refusal(lock, &refusal),
             _ => self.handle_revocation(lock, EndCause::Broken, &[]),
         }

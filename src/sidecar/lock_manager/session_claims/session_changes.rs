@@ -82,8 +82,13 @@ impl Step<'_> {
     /// the cluster is back.
     fn handle_quorum_loss(&mut self) {
         let error = ClaimError::from(self.errors.outage(self.session));
+        // A waiter on its way from this sidecar's queue to the cluster's goes on waiting, as it would in either queue.
+        let changes_queue = |it: &Claim| it.queue_entry.is_some() && it.seq().is_some();
         for key in self.session.operations().claims_awaiting_reply() {
-            if self.claims.is(key, Claim::is_requested) {
+            if self
+                .claims
+                .is(key, |it| it.is_requested() && !changes_queue(it))
+            {
                 self.refuse_claim(key, error.clone());
             }
         }

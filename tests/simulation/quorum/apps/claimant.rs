@@ -334,7 +334,11 @@ impl Claimant {
             view.is_durable && view.queue_entry.is_some(),
         );
         context.model[self.number].is_awaited = false;
-        if let Some(entry) = view.queue_entry.as_ref().filter(|_| !view.is_durable) {
+        // A request without a response need not have taken effect. But the first waiter of a lock is never batched (rule S21).
+        if let Some(entry) = &view.queue_entry
+            && entry.claims_ahead == 0
+            && !view.is_durable
+        {
             context.model[self.number].queued_at =
                 context.pods[self.pod].simulated_us(entry.queued_at) + 1;
         }

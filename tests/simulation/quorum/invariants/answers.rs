@@ -27,8 +27,8 @@ enum Fact {
     HasValue(ClaimNumber, Option<Arc<str>>),
     Waits(ClaimNumber),
     NoHoldersBut(Vec<ClaimNumber>),
-    /// A queue that has entries need not be complete: one request for a delegation stands for all waiters of its sidecar.
-    NoWaiters,
+    NoWaitersBut(Vec<ClaimNumber>),
+    WaitersAtMost(usize),
     Verified(Token, TokenStatus),
 }
 
@@ -151,14 +151,16 @@ impl Answer {
             }
         }
         self.add(&view.name, [Fact::NoHoldersBut(holders)]);
+        let waiters = view.queue.iter().filter_map(|it| ClaimNumber::of(&it.info));
+        self.add(&view.name, waiters.clone().map(Fact::Waits));
+        let count = view.waiter_count as usize;
         self.add(
             &view.name,
-            view.queue
-                .iter()
-                .filter_map(|it| ClaimNumber::of(&it.info))
-                .map(Fact::Waits),
+            [match view.queue.len() == count {
+                true => Fact::NoWaitersBut(waiters.collect()),
+                false => Fact::WaitersAtMost(count),
+            }],
         );
-        self.add(&view.name, view.queue.is_empty().then_some(Fact::NoWaiters));
     }
 
     fn add_page(&mut self, list: &ListLocks, page: &Page<LockView>, visible: &[LockName]) {
@@ -172,7 +174,7 @@ impl Answer {
                 self.add(
                     lock,
                     [match list.state {
-                        Some(LockStateFilter::Contended) => Fact::NoWaiters,
+                        Some(LockStateFilter::Contended) => Fact::WaitersAtMost(0),
                         _ => Fact::NoHoldersBut(Vec::new()),
                     }],
                 );
@@ -188,7 +190,7 @@ impl Answer {
             );
             self.add(
                 &lock.name,
-                (lock.waiter_count == 0).then_some(Fact::NoWaiters),
+                [Fact::WaitersAtMost(lock.waiter_count as usize)],
             );
         }
         for lock in visible
@@ -210,14 +212,9 @@ impl Answer {
             self.add(&edge.lock, holder.map(|it| Fact::Holds(it, None)));
         }
         for lock in visible.iter().filter(|_| !graph.truncated) {
-            self.add(
-                lock,
-                graph
-                    .edges
-                    .iter()
-                    .all(|it| it.lock != *lock)
-                    .then_some(Fact::NoWaiters),
-            );
+            let edges = graph.edges.iter().filter(|it| it.lock == *lock);
+            let waiters = edges.filter_map(|it| ClaimNumber::of(&it.waiter.info));
+            self.add(lock, [Fact::NoWaitersBut(waiters.collect())]);
         }
     }
 }
@@ -245,6 +242,12 @@ impl Fact {
                     && exclude(claim, it)
             })
         };
+        let waiters = || {
+            model.on_lock(lock).filter(|(_, waiter)| {
+                waiter.must_be_queued(at)
+                    && find(&|it| it.must_hold(at) && exclude(waiter, it)).is_some()
+            })
+        };
         match self {
             Self::Holds(number, token) => {
                 let claim = &model[*number];
@@ -267,10 +270,10 @@ impl Fact {
                     .find(|(number, _)| !shown.contains(number))
                     .map(|(_, it)| it)
             }
-            Self::NoWaiters => find(&|waiter| {
-                waiter.must_be_queued(at)
-                    && find(&|it| it.must_hold(at) && exclude(waiter, it)).is_some()
-            }),
+            Self::NoWaitersBut(shown) => waiters()
+                .find(|(number, _)| !shown.contains(number))
+                .map(|(_, it)| it),
+            Self::WaitersAtMost(count) => waiters().nth(*count).map(|(_, it)| it),
             Self::Verified(token, status) => {
                 let claim = find(&|it| it.token_on(lock) == Some(*token))?;
                 let is_denied = claim.must_hold(at) && !(status.is_held && status.is_current);

@@ -181,7 +181,12 @@ impl Leader {
         let freeing = self.free_locks(now, table, proposals.requested_locks());
         let deadlock = proposals.next_deadlock(table, log_index);
         match proposals.seal(table, deadlock, self.hints(now, table), freeing) {
-            Some(entry) => NextEntry::Propose(entry),
+            Some(mut entry) => {
+                if !table.has(Feature::PausedDelegations) {
+                    self.delegation_pauses.deny_requests(&mut entry.commands);
+                }
+                NextEntry::Propose(entry)
+            }
             None => NextEntry::Wait(self.sweeper.next_step_at()),
         }
     }

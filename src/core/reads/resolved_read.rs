@@ -14,7 +14,6 @@ use sidelock_queries::{AnyOutput, AnyQuery, Scope};
 use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision};
 use sidelock_table::state::lock_table::ClaimStage;
-use sidelock_table::version::Feature;
 use sidelock_table::views::locks::PAGE_MAX;
 
 /// Bounds the work of one read. After the last round, a list may have a short page.
@@ -25,7 +24,7 @@ const LAST_ROUND_AFTER: Duration = Duration::from_secs(1);
 /// The caller has checked the access, and has confirmed that this node leads.
 ///
 /// A list fails rather than show a delegation, whose claim may have ended before others in the list began. A single lock may
-/// show one that was granted during this read, because that was its state at the grant. So may a list before table version 5.
+/// show one that was granted during this read, because that was its state at the grant.
 pub(super) async fn read_resolved(
     reader: &TableReader,
     query: &AnyQuery,
@@ -35,13 +34,8 @@ pub(super) async fn read_resolved(
         reader.wait_until_swept(name).await;
     }
     let (began, visible) = (reader.now(), query.visible(&rights.readable()));
-    let (revision, can_pause) = reader.read(|table| {
-        (
-            table.counters().revision,
-            table.has(Feature::PausedDelegations),
-        )
-    });
-    let pauses = can_pause && query.scope().lock().is_none() && query.wait().is_zero();
+    let revision = reader.read(|table| table.counters().revision);
+    let pauses = query.scope().lock().is_none() && query.wait().is_zero();
     let mut pause = None;
     // If the first delegations are in use, a small page needs no more of them.
     let mut count_max = query.profile().items_max.unwrap_or(1).min(PAGE_MAX);

@@ -173,7 +173,7 @@ fn an_asynchronous_release_gets_its_own_entry_after_a_flush_or_a_short_time() {
 
 #[test]
 fn no_lock_is_delegated_while_a_list_covers_it() {
-    for (version, pauses) in [(NEWEST, true), (4, false)] {
+    for (version, pauses_queued) in [(NEWEST, true), (4, false)] {
         let (mut cluster, listed) = (Cluster::of_version(version), NameFilter::new(["shop/"]));
         let holder = cluster.acquire("shop/queued");
         cluster.delegate("shop/queued");
@@ -189,7 +189,7 @@ fn no_lock_is_delegated_while_a_list_covers_it() {
         let locks = ["shop/queued", "shop/new", "bank/new", "shop/later"];
         assert_eq!(
             locks.map(|it| cluster.is_delegated(it)),
-            [!pauses, !pauses, true, true]
+            [!pauses_queued, false, true, true]
         );
     }
 }

@@ -70,8 +70,6 @@ pub(super) enum Stage {
     Renewing(ProposedRenewal),
     /// If the reply shows another claim than the checked one, the release had no effect, and is checked again.
     Releasing(DurableRelease),
-    /// A give-back whose claim was not in the table.
-    GivingBack,
     /// A give-back or a vote, whose reply is that of the table.
     Proposed,
     /// The transaction follows these commands, one after the other.

@@ -118,19 +118,7 @@ impl Planner<'_> {
     fn give_back_unseen(&mut self, mut release: DurableRelease) -> Checked<Step> {
         self.require_confirmation()?;
         release.team = self.require_team(&release.id)?;
-        self.propose(Command::ReleaseDurable(release), Stage::GivingBack)
-    }
-
-    /// The reply can show somebody else's claim.
-    pub(super) fn finish_give_back(&self, reply: DurableReply) -> Step {
-        match &reply {
-            DurableReply::Found(view)
-                if rights::first_denied(&self.caller.rights, &view.locks).is_some() =>
-            {
-                Step::Fail(QueryError::Forbidden)
-            }
-            _ => Step::Reply(reply),
-        }
+        self.propose(Command::ReleaseDurable(release), Stage::Proposed)
     }
 
     pub(super) fn vote(&mut self, mut vote: ConsentVote) -> Checked<Step> {

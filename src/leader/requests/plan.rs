@@ -3,12 +3,14 @@
 use super::call::{Call, Caller, Progress, Stage, Step};
 use super::claims::with_queue_time;
 use super::planner::{Checked, Planner};
+use super::rights;
 use super::wait::WaitEnd;
 use crate::state::Leader;
 use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
 use sidelock_table::reply::{DurableReply, Reply};
 use sidelock_wire::convert::durable::DurableRequest;
+use sidelock_wire::v1::QueryError;
 
 impl Leader {
     /// Returns the next step of a call. `progress` is the result of its last step.
@@ -35,6 +37,10 @@ impl Leader {
         match &mut step {
             Step::Reply(DurableReply::Keys(reply)) => planner.fill_key_times(&mut reply.keys),
             Step::Reply(DurableReply::Found(claim) | DurableReply::Renewed(claim)) => {
+                // The id may have passed to somebody else's claim since the call began.
+                if !rights::may_use(&caller.rights, claim) {
+                    return Step::Fail(QueryError::Forbidden);
+                }
                 planner.fill_claim_times(claim)
             }
             _ => {}
@@ -64,7 +70,6 @@ impl Planner<'_> {
                 }
                 reply => Step::Reply(reply),
             },
-            (Stage::GivingBack, Applied(Reply::Durable(reply), _)) => self.finish_give_back(*reply),
             (Stage::Proposed, Applied(Reply::Durable(reply), _)) => Step::Reply(*reply),
             (Stage::FreeingKeys(transaction, freeing), _) => self.transact(transaction, freeing)?,
             (Stage::Transacting(compares), Applied(Reply::Durable(reply), _)) => {

@@ -108,6 +108,8 @@ impl Planner<'_> {
         mut renewed: Option<RenewedLease>,
         queued: Duration,
     ) -> DurableReply {
+        // If the claim was given back, its id may have passed to another claim, whose lease was not renewed.
+        renewed.take_if(|_| self.table.last_claim_with(&proposed.id) != Some(proposed.claim));
         if let Some(lease) = &mut renewed {
             // For an empty lease, a sidecar would report an error to its waiter without giving the grant back.
             lease.ttl_ms = lease.ttl_ms.min(proposed.promised_max_ms.max(1));

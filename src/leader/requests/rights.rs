@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sidelock_table::Table;
 use sidelock_table::claim::{ClaimSummary, LockRequest};
 use sidelock_table::command::{Change, Transaction};
+use sidelock_table::durable::view::DurableView;
 use sidelock_table::id::LockName;
 
 /// What the access rules allow one sidecar now.
@@ -41,6 +42,11 @@ pub(crate) fn has_taken(rights: &dyn ClaimRights, claim: &ClaimSummary) -> bool 
     rights.identity().is_some_and(|identity| {
         claim.identity == *identity || claim.identity.ends_with(&sidecar_label("", rights))
     })
+}
+
+/// Whether the caller may read, renew and release a durable claim.
+pub(crate) fn may_use(rights: &dyn ClaimRights, claim: &DurableView) -> bool {
+    first_denied(rights, &claim.locks).is_none() || has_taken(rights, &claim.claim)
 }
 
 /// Without the right to all its keys, a transaction may only keep or end keys of the caller.

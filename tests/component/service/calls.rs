@@ -7,18 +7,19 @@ use sidelock::leader::proposals::next_entry::{Proposal, Proposals};
 use sidelock::leader::proposals::proposal_queue::ReplyReceiver;
 use sidelock::leader::requests::call::{Call, Caller, Progress, Step};
 use sidelock::leader::requests::rights::ClaimRights;
+use sidelock::leader::requests::wait::WaitEnd;
 use sidelock::leader::{Leader, NextEntry};
 use sidelock::platform::clock::Instant;
 use sidelock::table::Table;
 use sidelock::table::command::{Command, DurableRelease, OpenSession};
-use sidelock::table::id::{Generation, LockName, SessionId, SessionKey};
+use sidelock::table::id::{Generation, LockName, Revision, SessionId, SessionKey};
 use sidelock::table::reply::{DurableReply, Reply};
 use sidelock::table::team::Team;
 use sidelock::table::version::NEWEST;
 use sidelock::wire::convert::durable::DurableRequest;
 use sidelock::wire::v1::QueryError;
 
-use sidelock_testkit::sidecar::test_bench::ms;
+use sidelock_testkit::sidecar::test_bench::{id, ms};
 
 use crate::overload::{release, take};
 
@@ -341,4 +342,62 @@ fn a_renewal_that_an_outage_delays_beyond_the_maximum_hold_time_gets_no_empty_le
         matches!(reply, DurableReply::Renewed(view) if view.left_ms == 1),
         "{reply:?}"
     );
+}
+
+/// The last step of a call about a claim on `shop/a`. Just before, that claim is given back, and one on `next_lock` takes its id.
+fn answer_after_the_id_has_passed(version: u32, request: DurableRequest, next_lock: &str) -> Step {
+    let (mut table, session) = table_with_session(version);
+    let [first, next] = [(1, "shop/a"), (2, next_lock)].map(|(attempt, lock)| {
+        let mut take = take("nightly");
+        (take.session, take.attempt) = (session, attempt);
+        take.acquire.locks[0].name = LockName::parse(lock).expect("a name");
+        Command::Take(take)
+    });
+    table.apply(5, &first);
+    let (mut leader, now) = (Leader::default(), Instant::default());
+    let (shop, mut call) = (caller(None, MayClaim("shop/")), Call::new(now, request));
+    let progress = match leader.plan(now, &table, &shop, &mut call, Progress::LeadershipConfirmed) {
+        Step::Propose(Proposal::LeaseRenewal(renewal, _)) => {
+            let (reply, _) = table.apply(6, &Command::RenewLeases(vec![renewal]));
+            assert!(matches!(&reply, Reply::LeasesRenewed(all) if all[0].is_some()));
+            Progress::Applied(reply, Duration::ZERO)
+        }
+        Step::Wait(_) => Progress::Waited(WaitEnd::Unchanged),
+        _ => panic!("the call neither renews nor waits"),
+    };
+    let give_back = DurableRelease {
+        attempt: Some(1),
+        ..release("nightly")
+    };
+    table.apply(6, &Command::ReleaseDurable(give_back));
+    table.apply(6, &next);
+    leader.plan(now, &table, &shop, &mut call, progress)
+}
+
+fn confirmation() -> DurableRequest {
+    DurableRequest::Renew {
+        id: id("nightly"),
+        ttl_ms: 60_000,
+        value: None,
+        is_confirmation: true,
+    }
+}
+
+#[test]
+fn no_reply_shows_a_forbidden_claim_that_has_taken_the_id_meanwhile() {
+    let poll = || DurableRequest::Get {
+        id: id("nightly"),
+        after_revision: Revision(u64::MAX),
+        wait_ms: 1_000,
+    };
+    for (version, request) in [(3, poll()), (NEWEST, poll()), (NEWEST, confirmation())] {
+        let step = answer_after_the_id_has_passed(version, request, "bank/a");
+        assert!(matches!(step, Step::Fail(QueryError::Forbidden)));
+    }
+}
+
+#[test]
+fn a_renewal_promises_nothing_for_the_next_claim_with_its_id() {
+    let step = answer_after_the_id_has_passed(NEWEST, confirmation(), "shop/b");
+    assert!(matches!(step, Step::Reply(DurableReply::Found(it)) if it.attempt == 2));
 }

@@ -8,6 +8,7 @@ use rand::Rng;
 use sidelock::sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock::sidecar::service::{
     Binding, ClaimAnswer, ClaimError, ClaimReason, ClaimState, ClaimView, ReleaseAnswer,
+    Unavailable,
 };
 use sidelock::table::id::ClaimId;
 use sidelock::table::version::Feature;
@@ -369,6 +370,10 @@ impl Claimant {
         match (self.phase, error) {
             // The response shows the grant.
             (Phase::Requesting, ClaimError::Jeopardy(_)) => self.phase = Phase::Releasing,
+            // The claim has ended, and another team has its id. The check above allows that only before table version 4.
+            (Phase::Queued { .. }, ClaimError::Unavailable(Unavailable::Forbidden(_))) => {
+                self.handle_end(context, None)
+            }
             (_, ClaimError::Unavailable(_) | ClaimError::Jeopardy(_)) => {
                 self.handle_silence(context, RETRY_US)
             }

@@ -67,7 +67,7 @@ impl Claims {
             });
             return Ok(Repeat::Answered);
         }
-        let outcome = match request.queue && !claim.is_requested() {
+        let outcome = match request.queue && !claim.is_requested() && !claim.is_withdrawing() {
             true => Repeat::Answered,
             false => Repeat::Waits,
         };

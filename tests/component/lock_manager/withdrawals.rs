@@ -7,7 +7,7 @@ use sidelock_table::command::Operation;
 use sidelock_table::id::{Revision, Seq};
 use sidelock_table::reply::{OperationReply, PreviousState};
 
-use crate::test_bench::{Bench, waiting};
+use crate::test_bench::{Bench, queueing, waiting};
 
 /// A wait of a second, 5 ms before its end. The withdrawal is the last operation.
 fn withdrawing() -> (Bench, CallerId, Seq) {
@@ -106,5 +106,36 @@ fn a_repeated_request_queues_a_withdrawn_claim_again() {
     assert!(matches!(
         bench.claim_result(second),
         Ok(ClaimAnswer::Granted(_))
+    ));
+}
+
+#[test]
+fn a_leaving_claim_is_reported_as_queued_only_when_it_is_back_in_the_queue() {
+    for is_decided in [false, true] {
+        let (mut bench, _, first) = withdrawing();
+        if is_decided {
+            decide(&mut bench, PreviousState::Waiting);
+        }
+        let caller = bench.claim_later("c", queueing("a", 5_000));
+        if !is_decided {
+            decide(&mut bench, PreviousState::Waiting);
+        }
+        assert_eq!(bench.response_to(caller), None);
+        assert!(bench.enqueue() > first);
+        assert!(matches!(
+            bench.claim_result(caller),
+            Ok(ClaimAnswer::Queued(_))
+        ));
+    }
+}
+
+#[test]
+fn a_repetition_is_answered_if_the_cluster_is_too_old_to_withdraw_the_claim() {
+    let (mut bench, ..) = withdrawing();
+    let caller = bench.claim_later("c", queueing("a", 5_000));
+    decide(&mut bench, PreviousState::Gone);
+    assert!(matches!(
+        bench.claim_result(caller),
+        Ok(ClaimAnswer::Queued(_))
     ));
 }

@@ -25,6 +25,7 @@ impl WaitingCaller {
     /// When the caller gets an error, if nothing happens before. `queued` is `None` unless the claim is queued: a grant that the
     /// sidecar withholds counts as no reply.
     pub fn deadline(&self, queued: Option<Withdrawal>) -> Instant {
+        let queued = queued.filter(|_| !self.wants_queued_response);
         queued.map_or(self.reply_deadline, |it| it.timeout_at(self.wait_deadline))
     }
 }
@@ -66,6 +67,11 @@ impl Callers {
     pub fn remove(&mut self, caller: CallerId) -> bool {
         self.watchers.retain(|watcher| *watcher != caller);
         !self.take_if(|it| it.id == caller).is_empty()
+    }
+
+    /// Whether "queued" is a response for any caller.
+    pub fn has_queueing(&self) -> bool {
+        self.waiting.iter().any(|it| it.wants_queued_response)
     }
 
     /// Takes the callers for whom "queued" is a response.

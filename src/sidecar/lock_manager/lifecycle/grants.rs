@@ -43,14 +43,19 @@ impl Step<'_> {
             self.telemetry
                 .record(|| TelemetryEvent::ClaimQueued(lock.clone()));
         }
-        if claim.callers.iter().any(|it| it.wants_queued_response) {
+        self.respond_with_queued(key);
+        self.cancel_if_abandoned(key, ClaimReason::CallerGone);
+    }
+
+    /// Responds to the callers that do not wait for the grant.
+    pub fn respond_with_queued(&mut self, key: ClaimKey) {
+        if let Some(claim) = self.claims.get(key).filter(|it| it.callers.has_queueing()) {
             let view = self.claim_view(claim);
             for caller in self.claims.change_callers(key, Callers::take_queueing) {
                 let response = CallerResponse::Claim(Ok(ClaimAnswer::Queued(view.clone())));
                 self.responses.respond(caller, response);
             }
         }
-        self.cancel_if_abandoned(key, ClaimReason::CallerGone);
     }
 
     /// The cluster has granted a claim. The app is not notified while the session is past its safe deadline.

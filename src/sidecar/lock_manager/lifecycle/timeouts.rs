@@ -67,8 +67,11 @@ impl Step<'_> {
     /// Callers have waited long enough. If they were the last, the claim ends.
     fn end_due_waits(&mut self, key: ClaimKey) {
         let is_slow = !self.session.timeout_extension().is_zero();
+        let awaits_reply = self.claims.is(key, |it| {
+            it.is_requested() || it.is_withdrawing() && it.callers.has_queueing()
+        });
         let callers = self.claims.take_due_callers(self.now, key, is_slow);
-        let error = match self.claims.is(key, Claim::is_requested) {
+        let error = match awaits_reply {
             _ if callers.is_empty() => return,
             true => self.no_reply_error(key),
             false => self.wait_timeout_error(key),

@@ -57,6 +57,7 @@ impl Step<'_> {
             PreviousState::Held => {}
             PreviousState::Gone => {
                 self.claims.set_withdrawal(key, Withdrawal::Unplanned);
+                self.respond_with_queued(key);
                 self.handle_claim_timeouts(key);
             }
         }
@@ -73,6 +74,10 @@ impl Step<'_> {
             self.forget_attempt(key);
         }
         self.claims.set_withdrawal(key, Withdrawal::Applied(end));
+        // The app has repeated its request meanwhile.
+        if self.claims.is(key, |it| it.callers.has_queueing()) {
+            self.join_queue(key);
+        }
         self.handle_claim_timeouts(key);
     }
 }

@@ -13,7 +13,7 @@ const PERIOD_SECONDS: u64 = 600;
 /// A class that was unused for so long yields to any other. An hourly job keeps its place.
 const IDLE_SECONDS: u64 = 2 * 3_600;
 /// Classes without a place whose activity is counted, at about 50 bytes each.
-const CANDIDATES_MAX: usize = 1_024;
+const UNSELECTED_MAX: usize = 1_024;
 /// The most activity that one claim causes: the end of its wait, and the end of its hold.
 const CLAIM_ACTIVITY: u64 = 2;
 
@@ -22,7 +22,7 @@ pub(super) struct ClassSelection<T> {
     limit: usize,
     selected: BTreeMap<String, (Activity, T)>,
     /// By the hash of the class.
-    candidates: BTreeMap<u64, Activity>,
+    unselected: BTreeMap<u64, Activity>,
     /// These classes replace any other, and are never replaced.
     preferred: BTreeSet<String>,
     period: u64,
@@ -49,7 +49,7 @@ impl<T> ClassSelection<T> {
         Self {
             limit,
             selected: BTreeMap::new(),
-            candidates: BTreeMap::new(),
+            unselected: BTreeMap::new(),
             preferred: BTreeSet::new(),
             period: 0,
             replacements: 0,
@@ -70,7 +70,7 @@ impl<T> ClassSelection<T> {
         let second = now.since_boot().as_secs();
         self.decay(second / PERIOD_SECONDS);
         if !self.selected.contains_key(class) {
-            let activity = self.record_candidate(class, second);
+            let activity = self.record_unselected(class, second);
             let replaced = match self.selected.len() < self.limit {
                 true => None,
                 false => Some(self.evict_for(class, activity)?),
@@ -83,12 +83,12 @@ impl<T> ClassSelection<T> {
         Some(value)
     }
 
-    fn record_candidate(&mut self, class: &str, second: u64) -> Activity {
+    fn record_unselected(&mut self, class: &str, second: u64) -> Activity {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((self.period, class));
-        let activity = self.candidates.entry(hash).or_default().record(second);
+        let activity = self.unselected.entry(hash).or_default().record(second);
         // Keeps the lowest hashes, which differ in each period. So no order of arrival shuts a class out.
-        if self.candidates.len() > CANDIDATES_MAX {
-            self.candidates.pop_last();
+        if self.unselected.len() > UNSELECTED_MAX {
+            self.unselected.pop_last();
         }
         activity
     }
@@ -124,7 +124,7 @@ impl<T> ClassSelection<T> {
         for (activity, _) in self.selected.values_mut() {
             activity.seconds >>= halvings;
         }
-        self.candidates.clear();
+        self.unselected.clear();
         (self.period, self.replacements) = (period, 0);
     }
 }
@@ -149,11 +149,11 @@ mod tests {
                 let class = format!("{second}-{number}");
                 admitted += usize::from(has_place(&mut selection, second, &class));
             }
-            // This class arrives when there is no room for candidates.
+            // This class arrives when there is no room for unselected ones.
             if second >= 300 && second % 3 == 0 {
                 assert!(has_place(&mut selection, second, "orders") || second < PERIOD_SECONDS + 6);
             }
-            assert!(selection.candidates.len() <= CANDIDATES_MAX);
+            assert!(selection.unselected.len() <= UNSELECTED_MAX);
         }
         assert_eq!((admitted, selection.selected.len()), (4, 4));
     }

@@ -130,7 +130,7 @@ mutants! {
     /// The long poll of a durable waiter stays with a leader that was replaced.
     WaitsStayWithOldLeader by "quorum 5",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 41",
+    ReconfirmedGrantKept by "quorum 81",
     /// The table drops the value and the lease with which a waiting claim is renewed.
     WaiterRenewalDropped by "quorum 1",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
@@ -169,7 +169,7 @@ mutants! {
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
     /// An operator gets the handover of another operator's move.
-    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 20",
+    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 32",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.

@@ -48,7 +48,7 @@ pub struct ClaimRequestBody {
     /// Instead of `wait_ms`: wait without a time limit, or for as long as the lock's policy allows.
     #[schema(nullable = false)]
     pub wait_forever: Option<bool>,
-    /// If the claim has to wait: respond at once with status 202. The claim waits on without a connection.
+    /// If the claim has to wait: respond with status 202 once it is queued. The claim waits on without a connection.
     #[schema(nullable = false)]
     pub queue: Option<bool>,
     /// The owner of the claim. Claims with the same owner count as one party when deadlocks are detected. By default,

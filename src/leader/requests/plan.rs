@@ -39,7 +39,11 @@ impl Leader {
             Step::Reply(DurableReply::Found(claim) | DurableReply::Renewed(claim)) => {
                 // The id may have passed to somebody else's claim since the call began.
                 if !rights::may_use(&caller.rights, claim) {
-                    return Step::Fail(QueryError::Forbidden);
+                    return match call.stage {
+                        // The caller may claim its locks. Only the id is not available.
+                        Stage::Taking => Step::Reply(DurableReply::Conflict),
+                        _ => Step::Fail(QueryError::Forbidden),
+                    };
                 }
                 planner.fill_claim_times(claim)
             }

@@ -45,7 +45,7 @@ impl Claims {
         self.touch(outer, mark) == Some(false)
     }
 
-    /// The request of a live claim was repeated.
+    /// The request of a live claim was repeated. "Queued" is a response only if reads find the claim.
     ///
     /// # Errors
     /// The request has another body.
@@ -55,6 +55,7 @@ impl Claims {
         key: ClaimKey,
         request: &ClaimRequest,
         caller: WaitingCaller,
+        is_batched: bool,
     ) -> Result<Repeat, ClaimError> {
         let claim = self.get(key).expect("the caller has found it");
         if !claim.request.is_same_claim(request) {
@@ -67,7 +68,8 @@ impl Claims {
             });
             return Ok(Repeat::Answered);
         }
-        let outcome = match request.queue && !claim.is_requested() && !claim.is_withdrawing() {
+        let is_in_queue = !claim.is_requested() && !is_batched && claim.withdrawal().is_in_queue();
+        let outcome = match request.queue && is_in_queue {
             true => Repeat::Answered,
             false => Repeat::Waits,
         };

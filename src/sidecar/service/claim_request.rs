@@ -25,7 +25,7 @@ pub struct ClaimRequest {
     pub waiters_max: Option<u32>,
     /// How long to wait. Zero means: try once.
     pub wait: Duration,
-    /// Respond "queued" at once, and keep waiting without a connection.
+    /// Respond as soon as the claim is queued, and keep waiting without a connection.
     pub queue: bool,
     /// Owner for the detection of deadlocks. By default, the claim itself.
     pub owner: Option<OwnerId>,

@@ -2,7 +2,7 @@
 
 use sidelock_sidecar::ids::CallerId;
 use sidelock_sidecar::lock_manager::state::LockManagerConfig;
-use sidelock_sidecar::service::{ClaimAnswer, ClaimState};
+use sidelock_sidecar::service::{ClaimAnswer, ClaimError, ClaimState};
 use sidelock_table::Effect;
 use sidelock_table::command::Operation;
 use sidelock_table::id::{Revision, Seq, TokenBlock};
@@ -202,4 +202,18 @@ fn a_repetition_with_queue_sends_a_batched_claim_to_the_cluster() {
     lock.bench.claim_later("batched", waiting("a", WAIT_MS));
     let caller = lock.bench.claim_later("batched", queueing("a", WAIT_MS));
     lock.expect_response_after_the_cluster(caller);
+}
+
+#[test]
+fn a_batched_waiter_times_out_on_time_if_the_cluster_is_silent() {
+    let mut lock = BusyLock::new();
+    let caller = lock.bench.claim_later("batched", waiting("a", 500));
+    lock.bench.pass(499);
+    assert_eq!(lock.sent(), ["batched"]);
+    assert!(lock.bench.response_to(caller).is_none());
+    lock.bench.pass(101);
+    assert!(matches!(
+        lock.bench.claim_result(caller),
+        Err(ClaimError::WaitTimeout { .. })
+    ));
 }

@@ -7,7 +7,7 @@ use sidelock_table::command::Operation;
 use sidelock_table::id::{Revision, Seq};
 use sidelock_table::reply::{OperationReply, PreviousState};
 
-use crate::test_bench::{Bench, queueing, waiting};
+use crate::test_bench::{Bench, NO_QUORUM_AFTER, queueing, waiting};
 
 /// A wait of a second, 5 ms before its end. The withdrawal is the last operation.
 fn withdrawing() -> (Bench, CallerId, Seq) {
@@ -138,4 +138,17 @@ fn a_repetition_is_answered_if_the_cluster_is_too_old_to_withdraw_the_claim() {
         bench.claim_result(caller),
         Ok(ClaimAnswer::Queued(_))
     ));
+}
+
+#[test]
+fn a_repetition_gets_no_wait_timeout_while_its_claim_goes_on_waiting() {
+    let (mut bench, first, _) = withdrawing();
+    let second = bench.claim_later("c", queueing("a", 60_000));
+    expect_timeout_after(&mut bench, first, 105);
+    bench.pass_renewed(NO_QUORUM_AFTER);
+    let result = bench.claim_result(second);
+    assert!(
+        matches!(&result, Err(ClaimError::Unavailable(it)) if it.may_have_effect()),
+        "{result:?}"
+    );
 }

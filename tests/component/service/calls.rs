@@ -401,3 +401,27 @@ fn a_renewal_promises_nothing_for_the_next_claim_with_its_id() {
     let step = answer_after_the_id_has_passed(NEWEST, confirmation(), "shop/b");
     assert!(matches!(step, Step::Reply(DurableReply::Found(it)) if it.attempt == 2));
 }
+
+#[test]
+fn an_id_that_a_forbidden_claim_has_used_up_is_a_conflict() {
+    let (mut table, session) = table_with_session(NEWEST);
+    let [theirs, ours] = [(1, "bank/a"), (2, "shop/a")].map(|(attempt, lock)| {
+        let mut take = take("nightly");
+        (take.session, take.attempt) = (session, attempt);
+        take.acquire.locks[0].name = LockName::parse(lock).unwrap();
+        take
+    });
+    table.apply(5, &Command::Take(theirs));
+    table.apply(6, &Command::ReleaseDurable(release("nightly")));
+    let (mut leader, now) = (Leader::default(), Instant::default());
+    let shop = caller(Some(session), MayClaim("shop/"));
+    let mut call = Call::new(now, DurableRequest::Take(ours));
+    let Step::Propose(Proposal::Command(command)) =
+        leader.plan(now, &table, &shop, &mut call, Progress::Arrived)
+    else {
+        panic!("the request is not proposed");
+    };
+    let applied = Progress::Applied(table.apply(7, &command).0, Duration::ZERO);
+    let step = leader.plan(now, &table, &shop, &mut call, applied);
+    assert!(matches!(step, Step::Reply(DurableReply::Conflict)));
+}

@@ -1,6 +1,6 @@
 //! The calls of apps that wait for a claim.
 
-use super::withdrawal::Withdrawal;
+use super::withdrawal::{DECISION_GRACE, Withdrawal};
 use crate::ids::CallerId;
 use sidelock_platform::clock::Instant;
 
@@ -67,6 +67,19 @@ impl Callers {
     pub fn remove(&mut self, caller: CallerId) -> bool {
         self.watchers.retain(|watcher| *watcher != caller);
         !self.take_if(|it| it.id == caller).is_empty()
+    }
+
+    /// A queued claim is requested again. Its waits still end on time if the cluster does not reply.
+    pub fn keep_wait_deadlines(&mut self) {
+        for caller in self
+            .waiting
+            .iter_mut()
+            .filter(|it| !it.wants_queued_response)
+        {
+            let latest = caller.wait_deadline + DECISION_GRACE;
+            caller.reply_deadline = caller.reply_deadline.min(latest);
+            caller.slow_reply_deadline = caller.slow_reply_deadline.min(latest);
+        }
     }
 
     /// Whether "queued" is a response for any caller.

@@ -6,7 +6,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 
 /// How long after the end of a wait the cluster may still decide between a grant and the timeout.
-const DECISION_GRACE: Duration = Duration::from_millis(100);
+pub(super) const DECISION_GRACE: Duration = Duration::from_millis(100);
 
 /// A withdrawal is always due before its timeout.
 const LEAD_MIN: Duration = Duration::from_millis(1);
@@ -50,6 +50,11 @@ impl Withdrawal {
             }
             Self::Unplanned | Self::Sent(_) => None,
         }
+    }
+
+    /// Whether the claim has joined its queue, and has not begun to leave it.
+    pub fn is_in_queue(self) -> bool {
+        matches!(self, Self::Unplanned | Self::Planned(_))
     }
 
     /// When to report a timeout that is due at `deadline`.

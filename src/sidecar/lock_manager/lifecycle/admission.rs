@@ -93,15 +93,19 @@ impl Step<'_> {
         if let Some(claim) = self.claims.get(key).filter(|it| it.has_ended()) {
             return Completion::Ready(Err(self.ended_error(claim)));
         }
-        if request.queue && self.claims.is(key, |it| it.request.is_same_claim(request)) {
-            self.show_waiter_to_reads(key);
-        }
+        let is_batched = self.batching_lock(key).is_some();
         let caller = self.new_waiting_caller(request);
-        match self.claims.repeat(self.now, key, request, caller) {
+        match self
+            .claims
+            .repeat(self.now, key, request, caller, is_batched)
+        {
             Ok(Repeat::Waits) => {
                 // The state directory does not keep the outer claim.
                 let outer_claim = self.find_outer_claim(request);
                 self.claims.set_outer_claim(key, outer_claim);
+                if request.queue {
+                    self.show_waiter_to_reads(key);
+                }
                 // A caller that does not want to wait gets its response at once.
                 self.handle_claim_timeouts(key);
                 return Completion::Pending(caller.id);

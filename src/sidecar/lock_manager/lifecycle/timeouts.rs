@@ -2,6 +2,7 @@
 
 use crate::claims::claim::{Claim, ClaimPhase, NextTimeout};
 use crate::claims::endings::Ending;
+use crate::claims::parts::callers::WaitingCaller;
 use crate::claims::parts::placement::Place;
 use crate::delegations::local_lock::{LocalLock, LocalLockState};
 use crate::ids::ClaimKey;
@@ -67,11 +68,9 @@ impl Step<'_> {
     /// Callers have waited long enough. If they were the last, the claim ends.
     fn end_due_waits(&mut self, key: ClaimKey) {
         let is_slow = !self.session.timeout_extension().is_zero();
-        let awaits_reply = self.claims.is(key, |it| {
-            it.is_requested() || it.is_withdrawing() && it.callers.has_queueing()
-        });
+        self.fail_due_repetitions(key);
         let callers = self.claims.take_due_callers(self.now, key, is_slow);
-        let error = match awaits_reply {
+        let error = match self.claims.is(key, Claim::is_requested) {
             _ if callers.is_empty() => return,
             true => self.no_reply_error(key),
             false => self.wait_timeout_error(key),
@@ -81,6 +80,25 @@ impl Step<'_> {
             self.responses.respond(caller, response);
         }
         self.cancel_if_abandoned(key, ClaimReason::WaitTimeout);
+    }
+
+    /// An app has repeated the request of a waiter with `queue`, and the cluster has not replied. The claim goes on waiting, so
+    /// the error must not say that it has failed.
+    fn fail_due_repetitions(&mut self, key: ClaimKey) {
+        let is_repeated = |it: &&Claim| it.queue_entry.is_some() && it.callers.has_queueing();
+        let Some(claim) = self.claims.get(key).filter(is_repeated) else {
+            return;
+        };
+        let error = self
+            .errors
+            .outage(self.session)
+            .with_unknown_outcome(Some(claim.id.clone()));
+        let is_due =
+            |it: &mut WaitingCaller| it.wants_queued_response && it.reply_deadline <= self.now;
+        for caller in self.claims.change_callers(key, |it| it.take_if(is_due)) {
+            self.responses
+                .respond(caller, CallerResponse::Claim(Err(error.clone().into())));
+        }
     }
 
     fn no_reply_error(&mut self, key: ClaimKey) -> ClaimError {

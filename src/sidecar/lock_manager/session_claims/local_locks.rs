@@ -1,6 +1,7 @@
 //! Carries out the actions that follow from a change of a lock at this sidecar: grants, requests, returns.
 
 use crate::claims::claim::{Claim, QueueReport};
+use crate::claims::parts::callers::Callers;
 use crate::claims::store::Claims;
 use crate::delegations::local_lock::LocalLock;
 use crate::delegations::next_action::{Blocker, LockAction, NewWaiter};
@@ -186,6 +187,10 @@ impl Step<'_> {
     /// Moves a claim from the wait queue here to its place in the cluster's queue.
     fn request_by_name(&mut self, key: ClaimKey, reserved_by: Option<Seq>) {
         let target = RequestTarget::Claim(key);
+        if !self.claims.is(key, Claim::is_requested) {
+            self.claims
+                .change_callers(key, Callers::keep_wait_deadlines);
+        }
         self.claims.restart_request(key);
         self.session.push_request(self.now, target);
         // A try needs no place, and must not be refused because of what this sidecar is about to give up.

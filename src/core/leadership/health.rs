@@ -31,9 +31,14 @@ impl VoterHealth {
         if mutants::is_active(Mutant::LimpingLeaderStays) {
             return false;
         }
-        let is_hopeless = self.delay_as_leader(leader) >= FAILED;
+        let is_hopeless = self.is_hopeless(leader);
         let is_willing = |it: &MemberReport| it.is_measured && (is_hopeless || !it.has_handed_over);
         self.reports.get(&voter).is_some_and(is_willing) && self.is_clearly_worse(leader, voter)
+    }
+
+    /// Whether a leader does not work at all.
+    pub fn is_hopeless(&self, leader: u64) -> bool {
+        self.delay_as_leader(leader) >= FAILED
     }
 
     pub fn voters(&self) -> impl Iterator<Item = u64> {

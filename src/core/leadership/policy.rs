@@ -45,7 +45,7 @@ pub struct Observation {
     /// This node has won the election of this term.
     pub is_elected: bool,
     pub is_serving: bool,
-    /// All members, each with the number of entries that it lacks, if this node leads and knows that.
+    /// All members, each with the number of entries that it lacks, if this node leads and can send them at once.
     pub lags: BTreeMap<u64, Option<u64>>,
     /// Two sets during a joint membership, of which the last one remains.
     pub voter_sets: Vec<BTreeSet<u64>>,
@@ -308,8 +308,10 @@ impl LeadershipPolicy {
         let since = self.serving_since.filter(|_| self.node.is_serving);
         since.filter(|at| now >= *at + POLL_WINDOW)?;
         let (own_id, health) = (self.config.own_id, &self.health);
-        // A leader with a bad network may not know how far its followers are, or whether they answer.
-        let candidates = self.candidates().filter(|it| it.can_lead);
+        // A transfer to a voter that is far behind fails, and stops the service for seconds. But a leader that does not work
+        // may not know how far its followers are, and has nothing to lose.
+        let is_ready = |it: &Candidate| it.can_win || health.is_hopeless(own_id);
+        let candidates = self.candidates().filter(|it| it.can_lead && is_ready(it));
         let faster = candidates.filter(|it| health.should_replace(own_id, it.id));
         let (delay, disk) = (health.delay_as_leader(own_id), health.disk(own_id).low);
         let best = ranking::best(faster)?;

@@ -168,6 +168,32 @@ fn a_slow_leader_that_hands_over_lets_the_others_stand_first() {
     assert!(bench.run(2).stands_for_election, "no other node has won");
 }
 
+/// Only node 2 may lead, and it has yet to get a snapshot.
+fn with_lagging_successor(round_trip_ms: u64) -> Bench {
+    let mut bench = Bench::new();
+    bench.round_trip = Duration::from_millis(round_trip_ms);
+    (3..=5).for_each(|id| bench.report(id).can_lead = false);
+    bench.node.lags.insert(2, None);
+    bench
+}
+
+#[test]
+fn a_slow_leader_serves_until_its_successor_has_caught_up() {
+    let mut bench = with_lagging_successor(300);
+    assert_eq!(bench.run(40).transfer, None);
+    bench.node.lags.insert(2, Some(1));
+    assert!(matches!(
+        bench.run(1).transfer,
+        Some((2, TransferReason::Limping(..)))
+    ));
+}
+
+#[test]
+fn a_leader_that_does_not_work_waits_for_no_successor() {
+    let transfer = with_lagging_successor(1_100).run(40).transfer;
+    assert!(matches!(transfer, Some((2, TransferReason::Limping(..)))));
+}
+
 #[test]
 fn a_slow_leader_stands_again_at_once_if_its_successor_is_down() {
     let mut bench = Bench::new();

@@ -19,7 +19,7 @@ use crate::membership::change::MembershipManager;
 use crate::membership::steps::UnfinishedChange;
 use crate::raft::group::RaftGroup;
 use crate::raft_codec::{log_id_from_proto, log_id_to_proto};
-use crate::raft_types::{Member, node_id_of};
+use crate::raft_types::{LogId, Member, node_id_of};
 use crate::settings::known::KnownSettings;
 use crate::storage::data_dir::Storage;
 use crate::timings::{POLL_INTERVAL, timer_now};
@@ -152,7 +152,12 @@ impl PolicyRunner {
         let membership = metrics.membership_config.membership();
         let lag = |id: &u64| {
             let matched = (*metrics.replication.as_ref()?.get(id)?)?;
-            Some(metrics.last_log_index?.saturating_sub(matched.index))
+            streamed_lag(
+                matched,
+                metrics.purged,
+                metrics.current_term,
+                metrics.last_log_index?,
+            )
         };
         Observation {
             term: leadership.term,
@@ -238,5 +243,31 @@ impl PolicyRunner {
         let trigger = self.group.raft().trigger();
         // An error means that the group has stopped.
         trigger.transfer_leader(successor).await.ok();
+    }
+}
+
+/// How many entries a member lacks, if the leader can send them in one round trip. Until the member has an entry of the leader's
+/// term, the leader may still be searching for the end of its log. Purged entries need a snapshot.
+fn streamed_lag(matched: LogId, purged: Option<LogId>, term: u64, last_index: u64) -> Option<u64> {
+    let is_streamed = matched.leader_id.term == term && Some(matched) >= purged;
+    is_streamed.then(|| last_index.saturating_sub(matched.index))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_lag_counts_only_if_the_entries_can_be_streamed() {
+        let id = |term, index| {
+            log_id_from_proto(&v1::LogId {
+                term,
+                index,
+                ..v1::LogId::default()
+            })
+        };
+        assert_eq!(streamed_lag(id(1, 45), None, 2, 68), None);
+        assert_eq!(streamed_lag(id(2, 53), Some(id(2, 57)), 2, 68), None);
+        assert_eq!(streamed_lag(id(2, 57), Some(id(2, 57)), 2, 68), Some(11));
     }
 }

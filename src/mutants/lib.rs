@@ -311,9 +311,9 @@ mutants! {
     /// A joint membership or a replacement stays unfinished when its caller or its leader has gone.
     ChangeNotFinished by "quorum a_connected_majority_grants_whatever_the_others_do 90",
     /// Each node counts a voter that is down with the last settings that it has seen itself.
-    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 633",
+    SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 657",
     /// A leader without a quorum goes on sending heartbeats, which keep their receivers from voting.
-    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 303",
+    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 391",
     /// Nodes and leaders ignore commits that contradict their own log.
     RollbackIgnored by "cluster a_cluster_that_has_gone_back_grants_no_held_lock_again",
     /// A node that catches up gets its entries on the connection of the heartbeats.

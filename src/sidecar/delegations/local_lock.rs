@@ -302,6 +302,14 @@ impl LocalLock {
         }
     }
 
+    /// The batch, while the request is queued.
+    pub fn batch_mut(&mut self) -> Option<&mut WaiterBatch> {
+        match &mut self.state {
+            LocalLockState::Queued { batch, .. } => Some(batch),
+            _ => None,
+        }
+    }
+
     /// Whether a waiting claim is in a [`WaiterBatch`].
     pub fn is_batched(&self, key: ClaimKey) -> bool {
         matches!(&self.state, LocalLockState::Queued { request, .. } if request.named_claim != key)

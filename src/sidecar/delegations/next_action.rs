@@ -2,6 +2,7 @@
 
 use super::local_lock::{LocalGrant, LocalLockState};
 use super::store::{Delegations, IDLE_DELEGATIONS_MAX, IDLE_TIMEOUT};
+use super::waiter_batch::BatchStatus;
 use crate::claims::lifecycle::LocalGrantFacts;
 use crate::ids::{ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
@@ -86,7 +87,10 @@ impl Delegations {
                 self.mark_unsettled(lock);
             }
         }
-        self.fire_batch_timers(now);
+        while let Some(&(_, lock)) = self.batch_timers.first().filter(|(at, _)| *at <= now) {
+            self.batch_timers.pop_first();
+            self.mark_unsettled(lock);
+        }
         while let Some((lock, ended)) = self.unsettled.first_key_value() {
             let (lock, ended) = (*lock, *ended);
             if let Some(action) = self.next_step(now, lock, ended, may_grant) {
@@ -116,10 +120,9 @@ impl Delegations {
             LocalLockState::RequestPending if waits => None,
             LocalLockState::Requested(_) | LocalLockState::Queued { .. } if waits => {
                 // The claim that takes the request over must know before that it is queued.
-                let can_keep = lock.can_keep_waiters();
-                self.next_new_waiter(id).or_else(|| {
-                    (!can_keep || self.check_batch(now, id)).then_some(LockAction::HandOver(id))
-                })
+                let hand_over = (!lock.can_keep_waiters()).then_some(LockAction::HandOver(id));
+                let action = self.next_new_waiter(id).or(hand_over);
+                action.or_else(|| self.next_batch_step(now, id))
             }
             _ => {
                 let request = lock.request().map(|request| request.seq);
@@ -127,6 +130,21 @@ impl Delegations {
                 request.map(LockAction::Abandon)
             }
         }
+    }
+
+    fn next_batch_step(&mut self, now: Instant, id: LocalLockId) -> Option<LockAction> {
+        let lock = self.locks.get_mut(id).filter(|it| it.waiter_count() > 1)?;
+        let released_at = self.retention_policy.last_release(lock.name());
+        match lock.batch_mut()?.check(now, released_at) {
+            BatchStatus::Open { timer } => {
+                self.batch_timers.extend(timer.map(|at| (at, id)));
+                return None;
+            }
+            BatchStatus::Stalled => {}
+            // The policy pauses after such requests, so that responses are not delayed in vain again and again.
+            BatchStatus::ResponseDue => self.retention_policy.record_recall(lock.name(), 0, now),
+        }
+        Some(LockAction::HandOver(id))
     }
 
     fn next_delegated_step(

@@ -186,6 +186,19 @@ impl Delegations {
         id
     }
 
+    /// See [`super::waiter_batch::WaiterBatch::delay_response`].
+    pub fn delay_response(
+        &mut self,
+        now: Instant,
+        id: LocalLockId,
+        key: ClaimKey,
+        wait_end: Option<Instant>,
+    ) {
+        if let Some(batch) = self.locks.get_mut(id).and_then(LocalLock::batch_mut) {
+            batch.delay_response(now, key, wait_end);
+        }
+    }
+
     /// The app of a claim has given up without notice, before or just after the grant. Call this before [`Self::leave`].
     pub fn record_give_up(&mut self, now: Instant, id: LocalLockId, key: ClaimKey) {
         if let Some(lock) = self.locks.get_mut(id) {

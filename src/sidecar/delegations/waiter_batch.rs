@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use super::local_lock::LocalLockState;
-use super::store::Delegations;
-use crate::ids::{ClaimKey, LocalLockId};
+use crate::ids::ClaimKey;
 use sidelock_platform::clock::Instant;
 
 /// If hand-overs are further apart than this, a delegation would save little.
@@ -26,8 +24,19 @@ pub struct WaiterBatch {
     unanswered: Vec<ClaimKey>,
     /// When the batch must end for their sake.
     respond_by: Option<Instant>,
-    /// The last entry that the batch has added to [`Delegations::batch_timers`].
+    /// The last timer that the batch has asked for.
     timer: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum BatchStatus {
+    /// The claims stay here. The caller sets this timer for the next check, unless an earlier one is still running.
+    Open {
+        timer: Option<Instant>,
+    },
+    /// The lock is no longer busy within this pod.
+    Stalled,
+    ResponseDue,
 }
 
 impl WaiterBatch {
@@ -45,54 +54,31 @@ impl WaiterBatch {
     pub fn into_unanswered(self) -> impl Iterator<Item = ClaimKey> {
         self.unanswered.into_iter()
     }
-}
 
-impl Delegations {
-    /// The app of a batched claim waits for the response that the claim is queued. It gets that when the batch has ended.
-    pub fn delay_response(
-        &mut self,
-        now: Instant,
-        id: LocalLockId,
-        key: ClaimKey,
-        wait_end: Option<Instant>,
-    ) {
-        let state = self.locks.get_mut(id).map(|lock| &mut lock.state);
-        if let Some(LocalLockState::Queued { batch, .. }) = state {
-            // The claim must reach the cluster's queue before its wait is over.
-            let half_wait = wait_end.map_or(Duration::MAX, |end| end.since(now) / 2);
-            let due = now + half_wait.min(RESPONSE_DELAY_MAX);
-            batch.respond_by = Some(batch.respond_by.map_or(due, |at| at.min(due)));
-            batch.unanswered.push(key);
-        }
+    /// The app of a claim waits for the response that the claim is queued. It gets that when the batch has ended.
+    pub fn delay_response(&mut self, now: Instant, key: ClaimKey, wait_end: Option<Instant>) {
+        // The claim must reach the cluster's queue before its wait is over.
+        let half_wait = wait_end.map_or(Duration::MAX, |end| end.since(now) / 2);
+        let due = now + half_wait.min(RESPONSE_DELAY_MAX);
+        self.respond_by = Some(self.respond_by.map_or(due, |at| at.min(due)));
+        self.unanswered.push(key);
     }
 
-    pub(super) fn fire_batch_timers(&mut self, now: Instant) {
-        while let Some(&(_, id)) = self.batch_timers.first().filter(|(at, _)| *at <= now) {
-            self.batch_timers.pop_first();
-            self.mark_unsettled(id);
+    /// `released_at` is when a claim of this sidecar last released the lock.
+    pub fn check(&mut self, now: Instant, released_at: Option<Instant>) -> BatchStatus {
+        if self.respond_by.is_some_and(|at| at <= now) {
+            return BatchStatus::ResponseDue;
         }
-    }
-
-    /// Returns whether the batched claims of a lock must go to the cluster now. Otherwise, sets a timer for the next check.
-    pub(super) fn check_batch(&mut self, now: Instant, id: LocalLockId) -> bool {
-        let Some(lock) = self.locks.get_mut(id).filter(|it| it.waiter_count() > 1) else {
-            return false;
-        };
-        let released_at = self.retention_policy.last_release(lock.name());
-        let LocalLockState::Queued { batch, .. } = &mut lock.state else {
-            return false;
-        };
-        if batch.respond_by.is_some_and(|at| at <= now) {
-            // The policy pauses after such requests, so that responses are not delayed in vain again and again.
-            self.retention_policy.record_recall(lock.name(), 0, now);
-            return true;
+        let stalls_at = released_at.map_or(now, |at| at + self.stall_timeout);
+        if stalls_at <= now {
+            return BatchStatus::Stalled;
         }
-        let stalls_at = released_at.map_or(now, |at| at + batch.stall_timeout);
-        let end = batch.respond_by.map_or(stalls_at, |at| at.min(stalls_at));
-        if now < end && batch.timer.is_none_or(|at| at <= now || end < at) {
-            batch.timer = Some(end);
-            self.batch_timers.insert((end, id));
-        }
-        end <= now
+        let end = self.respond_by.map_or(stalls_at, |at| at.min(stalls_at));
+        let timer = self
+            .timer
+            .is_none_or(|at| at <= now || end < at)
+            .then_some(end);
+        self.timer = timer.or(self.timer);
+        BatchStatus::Open { timer }
     }
 }

@@ -19,7 +19,7 @@ use sidelock::table::version::NEWEST;
 use sidelock::wire::convert::durable::DurableRequest;
 use sidelock::wire::v1::QueryError;
 
-use sidelock_testkit::sidecar::test_bench::{id, ms};
+use sidelock_testkit::sidecar::test_bench::ms;
 
 use crate::overload::{release, take};
 
@@ -376,7 +376,7 @@ fn answer_after_the_id_has_passed(version: u32, request: DurableRequest, next_lo
 
 fn confirmation() -> DurableRequest {
     DurableRequest::Renew {
-        id: id("nightly"),
+        id: release("nightly").id,
         ttl_ms: 60_000,
         value: None,
         is_confirmation: true,
@@ -386,7 +386,7 @@ fn confirmation() -> DurableRequest {
 #[test]
 fn no_reply_shows_a_forbidden_claim_that_has_taken_the_id_meanwhile() {
     let poll = || DurableRequest::Get {
-        id: id("nightly"),
+        id: release("nightly").id,
         after_revision: Revision(u64::MAX),
         wait_ms: 1_000,
     };

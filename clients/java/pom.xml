@@ -18,7 +18,7 @@
   </modules>
 
   <properties>
-    <revision>0.5.0</revision>
+    <revision>0.6.0</revision>
     <!-- Of all files in the jars, so that each build makes the same bytes. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>

@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -89,8 +89,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -116,8 +116,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -140,8 +140,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -164,8 +164,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -188,8 +188,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -212,8 +212,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   minAvailable: 1
   selector:
@@ -235,8 +235,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -252,8 +252,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -269,8 +269,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -286,8 +286,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -330,8 +330,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   rules.yaml: |
     rules:
@@ -368,8 +368,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
@@ -388,8 +388,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -412,8 +412,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -471,8 +471,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -495,8 +495,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -526,8 +526,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -561,8 +561,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -587,8 +587,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 2
   selector:
@@ -638,14 +638,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.5.0
+            - --image=ghcr.io/sidelock/sidelock:0.6.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -727,8 +727,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 1
   strategy:
@@ -770,7 +770,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -836,8 +836,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -908,7 +908,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1047,8 +1047,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -1138,8 +1138,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1220,8 +1220,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1241,8 +1241,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1262,8 +1262,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1311,8 +1311,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1339,8 +1339,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -1368,7 +1368,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1409,7 +1409,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1459,8 +1459,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -1512,7 +1512,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -28,8 +28,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -46,8 +46,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   ca.crt: <made by Helm>
   ca.key: <made by Helm>
@@ -66,8 +66,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
     sidelock.dev/valid-until: "<made by Helm>"
@@ -89,8 +89,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -125,8 +125,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -154,8 +154,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -187,8 +187,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -213,8 +213,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 1
   selector:
@@ -264,14 +264,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.5.0
+            - --image=ghcr.io/sidelock/sidelock:0.6.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             # If tokens are disabled, this must be empty. Without the flag, the injector would add tokens that no node checks.
@@ -339,8 +339,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 1
   serviceName: sidelock-nodes
@@ -391,7 +391,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -484,8 +484,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -575,8 +575,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -596,8 +596,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -625,7 +625,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -654,7 +654,7 @@ spec:
           drop: [ALL]
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       args:
         - run

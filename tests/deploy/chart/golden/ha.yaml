@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -99,8 +99,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -126,8 +126,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -150,8 +150,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -174,8 +174,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -198,8 +198,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -222,8 +222,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -246,8 +246,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -270,8 +270,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   minAvailable: 1
   selector:
@@ -293,8 +293,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -310,8 +310,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -327,8 +327,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -344,8 +344,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -388,8 +388,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   rules.yaml: |
     rules:
@@ -427,9 +427,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
     grafana_dashboard: "1"
-    helm.sh/chart: sidelock-0.5.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   sidelock.json: |
     <files/dashboard.json>
@@ -448,8 +448,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -471,8 +471,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -520,8 +520,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -544,8 +544,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -575,8 +575,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -610,8 +610,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -636,8 +636,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 3
   selector:
@@ -685,14 +685,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.5.0
+            - --image=ghcr.io/sidelock/sidelock:0.6.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -774,8 +774,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 1
   strategy:
@@ -817,7 +817,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -876,8 +876,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -946,7 +946,7 @@ spec:
         whenUnsatisfiable: DoNotSchedule
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1087,8 +1087,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1125,7 +1125,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: backup
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - backup
@@ -1181,8 +1181,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1219,7 +1219,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: drill
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - drill
@@ -1271,8 +1271,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   schedule: "0 2 * * *"
   timeZone: Etc/UTC
@@ -1314,7 +1314,7 @@ spec:
             kubernetes.io/os: linux
           containers:
             - name: backup
-              image: ghcr.io/sidelock/sidelock:0.5.0
+              image: ghcr.io/sidelock/sidelock:0.6.0
               imagePullPolicy: IfNotPresent
               args:
                 - backup
@@ -1369,8 +1369,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   schedule: "0 3 * * 0"
   timeZone: Etc/UTC
@@ -1412,7 +1412,7 @@ spec:
             kubernetes.io/os: linux
           containers:
             - name: drill
-              image: ghcr.io/sidelock/sidelock:0.5.0
+              image: ghcr.io/sidelock/sidelock:0.6.0
               imagePullPolicy: IfNotPresent
               args:
                 - drill
@@ -1463,8 +1463,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -1554,8 +1554,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -1588,8 +1588,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   commonName: sidelock-core
   secretName: sidelock-core-tls
@@ -1632,8 +1632,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   commonName: sidelock-injector
   secretName: sidelock-injector-tls
@@ -1669,8 +1669,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   selfSigned: {}
 
@@ -1687,8 +1687,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   ca:
     secretName: sidelock-ca
@@ -1706,8 +1706,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1742,8 +1742,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   <files/rules.yaml>
 
@@ -1772,8 +1772,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   selector:
     matchLabels:
@@ -1816,8 +1816,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   selector:
     matchLabels:
@@ -1857,8 +1857,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1949,8 +1949,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1970,8 +1970,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1991,8 +1991,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2030,8 +2030,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2058,8 +2058,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -2087,7 +2087,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -2128,7 +2128,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -2178,8 +2178,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -2231,7 +2231,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -92,8 +92,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -119,8 +119,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -143,8 +143,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -167,8 +167,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -191,8 +191,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -215,8 +215,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   minAvailable: 1
   selector:
@@ -238,8 +238,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -255,8 +255,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -272,8 +272,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 automountServiceAccountToken: false
 
 ---
@@ -289,8 +289,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -333,8 +333,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 data:
   rules.yaml: |
     rules:
@@ -371,8 +371,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
@@ -391,8 +391,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -415,8 +415,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -474,8 +474,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -498,8 +498,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -529,8 +529,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -564,8 +564,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -590,8 +590,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 2
   selector:
@@ -636,14 +636,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.5.0
+            - --image=ghcr.io/sidelock/sidelock:0.6.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -726,8 +726,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 1
   strategy:
@@ -764,7 +764,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -830,8 +830,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -897,7 +897,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1036,8 +1036,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -1136,8 +1136,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1172,8 +1172,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   <files/rules.yaml>
 
@@ -1191,8 +1191,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   selector:
     matchLabels:
@@ -1235,8 +1235,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
 spec:
   selector:
     matchLabels:
@@ -1276,8 +1276,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1361,8 +1361,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1382,8 +1382,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -1403,8 +1403,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1452,8 +1452,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1480,8 +1480,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -1504,7 +1504,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1545,7 +1545,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.5.0
+      image: ghcr.io/sidelock/sidelock:0.6.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1595,8 +1595,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: sidelock-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -1643,7 +1643,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.5.0
+          image: ghcr.io/sidelock/sidelock:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

@@ -1,5 +1,5 @@
 """Tests that the scripts of CI report skipped and failed checks as such, that `make build` takes its own binary,
-and that the paths of scripts are right.
+that it works on other machines and after failures, and that the paths of scripts are right.
 
     python3 tests/tidy/scripts.py
 """
@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 import unittest
 from pathlib import Path
 
@@ -33,6 +34,7 @@ class InFolder(unittest.TestCase):
         self.assertEqual(done.returncode, code, done.stdout)
         for text in texts:
             self.assertIn(text, done.stdout)
+        return done.stdout
 
 
 class Stages(InFolder):
@@ -136,7 +138,7 @@ class Builds(InFolder):
     """The real scripts and cargo, with a tiny program."""
 
     def checkout(self, name):
-        for script in ("build", "env", "checkout-rustc", "optimised.toml"):
+        for script in ("build", "test", "env", "checkout-rustc", "optimised.toml"):
             self.write(f"{name}/scripts/{script}", (ROOT / "scripts" / script).read_text())
         for script in ("setup", "rocksdb"):
             self.write(f"{name}/scripts/{script}", "#!/bin/sh\n")
@@ -159,6 +161,99 @@ class Builds(InFolder):
         self.write("cp", '#!/bin/sh\ncargo run --features mutants && exec /bin/cp "$@"\n')
         self.shell("first", "scripts/build && bin/sidelock", "built from mutant", "built from first")
 
+    def test_tests_run_however_the_output_of_cargo_is_configured(self):
+        self.checkout("first")
+        self.write("first/tests/one.rs", "#[test] fn passes() {}")
+        for setting in ("COLOR=always", "QUIET=true", "VERBOSE=true"):
+            self.shell("first", f"CARGO_TERM_{setting} scripts/test", "1 passed, 0 failed")
+        self.write("first/.cargo/config.toml", '[term]\ncolor = "always"\nquiet = true\n')
+        self.shell("first", "scripts/test", "1 passed, 0 failed")
+
+
+class RocksDB(InFolder):
+    """The real scripts. Cargo and the compilers are stand-ins, which fail at the step that $FAIL names."""
+
+    def setUp(self):
+        super().setUp()
+        shutil.copytree(ROOT / "scripts", self.folder / "scripts")
+        for name in ("scripts/setup", "c++", "clang++", "ld", "Cargo.lock", "target/optimised/debug/sidelock"):
+            self.write(name, "#!/bin/sh\n")
+        self.write("librocksdb-sys-1/rocksdb_lib_sources.txt", "db/c.cc\n")
+        self.write("ar", '#!/bin/sh\n[ "$FAIL" != archive ] && touch "$2"\n')
+        self.write("cargo", f"""#!/bin/sh
+            case $1 in
+                "$FAIL") echo "$1 failed"; exit 101 ;;
+                metadata) echo '"manifest_path":"{self.folder}/librocksdb-sys-1/Cargo.toml"' ;;
+                build) echo "RocksDB from ${{ROCKSDB_LIB_DIR:-cargo}}" ;;
+            esac\n""")
+
+    def script(self, name, fail=""):
+        return ["env", "-u", "ROCKSDB_LIB_DIR", f"SIDELOCK_CACHE={self.folder}/cache", f"FAIL={fail}", self.folder / "scripts" / name]
+
+    def expect_fast_build(self):
+        self.assertNotIn("from cargo", self.expect(self.script("build"), 0, "compiling RocksDB", f"from {self.folder}/cache"))
+
+    def test_failed_downloads_do_not_slow_the_next_build(self):
+        for _ in range(3):
+            self.expect(self.script("rocksdb", fail="fetch"), 101, "fetch failed")
+        self.expect_fast_build()
+
+    def test_a_failed_compilation_is_tried_again(self):
+        self.expect(self.script("build", fail="archive"), 0, "this failed", "from cargo")
+        self.expect_fast_build()
+
+    def test_after_three_failures_a_build_only_prints_how_to_try_again(self):
+        for _ in range(3):
+            self.expect(self.script("build", fail="archive"), 0, "this failed", "from cargo")
+        shown = self.expect(self.script("build"), 0, "from cargo")
+        Path(re.search("To try again: rm (.*)", shown)[1]).unlink()
+        self.expect_fast_build()
+
+
+class Setup(InFolder):
+    """The real script, with the test's own /usr and PATH."""
+
+    def setUp(self):
+        super().setUp()
+        self.write("scripts/setup", re.sub(r'(?<=[ "])/usr/', f"{self.folder}/usr/", (ROOT / "scripts/setup").read_text()))
+        self.write("Cargo.toml", 'rust-version = "1.97"\n')
+        for name, command in {"cargo": "", "c++": "", "apt-get": "", "id": "echo 0", "rustc": "echo rustc 1.97.0"}.items():
+            self.write(f"bin/{name}", f"#!/bin/sh\n{command}\n")
+        for tool in ("bash", "cp", "dirname", "env", "mkdir", "mktemp", "mv", "rm", "sed", "uname"):
+            (self.folder / "bin" / tool).symlink_to(shutil.which(tool))
+
+    def script(self, part):
+        return ["env", "-i", f"PATH={self.folder}/bin", f"SIDELOCK_CACHE={self.folder}/cache", self.folder / "scripts/setup", part]
+
+    def test_libclang_counts_only_with_its_headers(self):
+        for added, installs in [("usr/lib/libclang-cpp.so.18", True), ("usr/lib/x86_64-linux-gnu/libclang-18.so.1", True),
+                                ("usr/lib/clang/18/include/stdbool.h", False), ("usr/lib/llvm-19/lib/libclang-19.so.1", True),
+                                ("bin/clang", False)]:
+            self.write(added, "")
+            self.assertEqual(self.expect(self.script("build"), 0), "installing: libclang-dev clang\n" if installs else "", added)
+
+    def test_an_old_rust_gets_one_line(self):
+        for version in ("1.63.0", "1.96.1"):
+            self.write("bin/rustc", f"#!/bin/sh\necho rustc {version}\n")
+            self.assertEqual(self.expect(self.script("build"), 1, "too old", "needs 1.97 or newer", "rustup").count("\n"), 1)
+        for version in ("1.97.0", "1.100.0-nightly"):
+            self.write("bin/rustc", f"#!/bin/sh\necho rustc {version}\n")
+            self.expect(self.script("build"), 0)
+
+    def test_the_manual_names_the_rust_of_the_manifest(self):
+        version = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["rust-version"]
+        self.assertIn(f"{version} or newer", (ROOT / "docs/operate/install.md").read_text())
+
+    def test_promtool_is_unpacked_from_either_package(self):
+        self.write("bin/dpkg-deb", '#!/bin/sh\ncp -rT "$2" "$3"\n')
+        for package in ("prometheus", "promtool"):
+            self.write(f"{package}/prometheus/usr/bin/prometheus", "")
+            self.write(f"{package}/{package}/usr/bin/promtool", "")
+            self.write("bin/apt-get", f'#!/bin/bash\ncp -r "{self.folder}/{package}/${{!#}}" "${{!#}}_1.deb"\n')
+            self.expect(self.script("alerts"), 0)
+            self.assertCountEqual(os.listdir(self.folder / "cache/prometheus/usr/bin"), ["prometheus", "promtool"])
+            shutil.rmtree(self.folder / "cache")
+
 
 class MacOS(InFolder):
     """The real scripts of `make run`, on a system that calls itself Darwin. Cargo is a stand-in."""
@@ -166,7 +261,9 @@ class MacOS(InFolder):
     def make_run(self, xcode_select):
         checkout = self.folder / "checkout"
         shutil.copytree(ROOT / "scripts", checkout / "scripts")
-        shutil.copy(ROOT / "Makefile", checkout)
+        for name in ("Makefile", "Cargo.toml"):
+            shutil.copy(ROOT / name, checkout)
+        self.write("bin/rustc", "#!/bin/sh\necho rustc 1.999.0\n")
         self.write("bin/uname", "#!/bin/sh\necho Darwin\n")
         self.write("bin/xcode-select", f"#!/bin/sh\n{xcode_select}\n")
         self.write("program", '#!/bin/sh\necho "started with $1"\n')
@@ -174,7 +271,7 @@ class MacOS(InFolder):
             [ "$1" = fetch ] || echo "RocksDB from: ${{ROCKSDB_LIB_DIR:-cargo}}"
             mkdir -p target/optimised/debug && cp {self.folder}/program target/optimised/debug/sidelock\n""")
         # macOS has these too. The scripts pass them only options of POSIX.
-        for tool in ("bash", "cp", "dirname", "getconf", "make", "mkdir", "mv", "nice", "touch"):
+        for tool in ("bash", "cp", "dirname", "getconf", "make", "mkdir", "mv", "nice", "sed", "touch"):
             (self.folder / "bin" / tool).symlink_to(shutil.which(tool))
         return ["env", "-i", f"PATH={self.folder}/bin", f"HOME={self.folder}", "make", "-C", checkout, "run"]
 

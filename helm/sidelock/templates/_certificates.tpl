@@ -45,7 +45,7 @@ keeper
 {{- define "sidelock.caAnnotations" -}}
 {{- if .Values.core.persistence.enabled -}}
 annotations:
-  helm.sh/resource-policy: keep
+  {{- include "sidelock.keepAnnotations" . | nindent 2 }}
 {{- end -}}
 {{- end -}}
 

@@ -28,3 +28,13 @@ old one first, but `kubectl apply` does not, so there another specification need
 {{- end -}}
 {{- include "sidelock.quantity" $size -}}
 {{- end -}}
+
+{{/*
+The annotations of an object that must outlive the release, or the values that created it. Argo CD ignores Helm's annotation
+when it prunes. Without IgnoreExtraneous, the kept object would leave the application out of sync.
+*/}}
+{{- define "sidelock.keepAnnotations" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false,Delete=false
+argocd.argoproj.io/compare-options: IgnoreExtraneous
+{{- end -}}

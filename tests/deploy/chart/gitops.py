@@ -62,7 +62,23 @@ def visible_changes(world):
         world.report.ok(f"with {name}, an object changes that is no hook", compared(BEFORE | change) != before)
 
 
+def kept_objects(world):
+    """Argo CD ignores Helm's annotation when it prunes."""
+    values = {"core": {"persistence": {"enabled": True}}}
+    kinds = set()
+    for profile in PROFILES:
+        for it in world.helm.objects(profile, values):
+            annotations = it["metadata"].get("annotations") or {}
+            if annotations.get("helm.sh/resource-policy") == "keep":
+                kinds.add(it["kind"])
+                options = [annotations.get(f"argocd.argoproj.io/{name}-options") for name in ("sync", "compare")]
+                world.report.ok(f"{profile}: Argo CD keeps {it['kind']}/{it['metadata']['name']}, as Helm does",
+                                options == ["Prune=false,Delete=false", "IgnoreExtraneous"], str(options))
+    world.report.ok("the backups and both kinds of CA are kept", kinds == {"PersistentVolumeClaim", "Secret", "Certificate"}, str(kinds))
+
+
 def check(world):
+    kept_objects(world)
     visible_changes(world)
     repeated_rendering(world)
     changed_values(world)

@@ -1,4 +1,4 @@
-{{- /* The volume for backups. `helm uninstall` keeps it. */ -}}
+{{- /* The volume for backups. `helm uninstall` and Argo CD keep it. */ -}}
 {{- $persistence := (.Values.backup).persistence }}
 {{- if and (.Values.backup).enabled (not $persistence.existingClaim) }}
 apiVersion: v1
@@ -9,7 +9,7 @@ metadata:
   labels:
     {{- include "sidelock.labels" (dict "root" . "component" "backup") | nindent 4 }}
   annotations:
-    helm.sh/resource-policy: keep
+    {{- include "sidelock.keepAnnotations" . | nindent 4 }}
 spec:
   accessModes: [ReadWriteOnce]
   {{- if eq $persistence.storageClass "-" }}

@@ -452,6 +452,8 @@ metadata:
     helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -1558,6 +1560,8 @@ metadata:
     helm.sh/chart: sidelock-0.6.0
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
 spec:
   isCA: true
   commonName: sidelock-ca

@@ -1331,7 +1331,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-0a946894
+  name: sidelock-test-aa8bc01a
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1451,7 +1451,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-bd32f5dd
+  name: sidelock-hook-239c276e
   namespace: locks
   labels:
     app.kubernetes.io/component: hook

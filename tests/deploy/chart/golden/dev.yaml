@@ -588,7 +588,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-db73894e
+  name: sidelock-test-47c14565
   namespace: locks
   labels:
     app.kubernetes.io/component: test

@@ -1081,7 +1081,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-backup-817cd71b
+  name: sidelock-backup-81436aa2
   namespace: locks
   labels:
     app.kubernetes.io/component: backup
@@ -1175,7 +1175,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-drill-55ce8f60
+  name: sidelock-drill-e15c2054
   namespace: locks
   labels:
     app.kubernetes.io/component: drill
@@ -2054,7 +2054,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-0a946894
+  name: sidelock-test-aa8bc01a
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -2174,7 +2174,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-72106982
+  name: sidelock-hook-d156ed1c
   namespace: locks
   labels:
     app.kubernetes.io/component: hook

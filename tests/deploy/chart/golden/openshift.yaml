@@ -1472,7 +1472,7 @@ subjects:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-21adee39
+  name: sidelock-test-f60dafd2
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1587,7 +1587,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-4e33081f
+  name: sidelock-hook-f8892789
   namespace: locks
   labels:
     app.kubernetes.io/component: hook

@@ -155,7 +155,7 @@
 
   <profiles>
     <profile>
-      <!-- `mvn install` also installs each jar as 0.4.0, 0.3.0, 0.2.0 and the deprecated 0-SNAPSHOT, on which older apps depend. -->
+      <!-- `mvn install` also installs each jar as 0.2.0 to 0.5.0 and as the deprecated 0-SNAPSHOT, on which older apps depend. -->
       <id>earlier-versions</id>
       <activation>
         <file>
@@ -236,6 +236,17 @@
                 <configuration>
                   <file>${project.build.directory}/${project.build.finalName}.jar</file>
                   <pomFile>${project.build.directory}/relocations/0.4.0.xml</pomFile>
+                </configuration>
+              </execution>
+              <execution>
+                <id>alias-0.5.0</id>
+                <phase>install</phase>
+                <goals>
+                  <goal>install-file</goal>
+                </goals>
+                <configuration>
+                  <file>${project.build.directory}/${project.build.finalName}.jar</file>
+                  <pomFile>${project.build.directory}/relocations/0.5.0.xml</pomFile>
                 </configuration>
               </execution>
             </executions>

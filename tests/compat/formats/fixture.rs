@@ -89,6 +89,11 @@ impl Fixture {
         self.expected["token"].as_u64().expect("is a number")
     }
 
+    /// The fixtures up to 0.4.0 do not state their table version.
+    pub fn has_version_5(&self) -> bool {
+        self.expected["table_version"].as_u64() >= Some(5)
+    }
+
     /// Checks the table after the whole log.
     pub fn assert_content(&self, table: &Table) {
         checker::check(table).expect("the invariants hold");
@@ -126,7 +131,31 @@ impl Fixture {
             block.last().map(|token| token.get()),
             Some(table.counters().last_token)
         );
+        if self.has_version_5() {
+            assert_fields_of_version_5(table);
+        }
     }
+}
+
+fn assert_fields_of_version_5(table: &Table) {
+    let holder_and_waiter = |name: String| {
+        let name = LockName::parse(&name).expect("is valid");
+        let lock = table.lock(&name).expect("exists");
+        let claims = [lock.holders.claims().next(), lock.queue.claims().next()];
+        claims.map(|claim| *claim.expect("is there"))
+    };
+    for phase in ["early", "middle", "late"] {
+        for claim in holder_and_waiter(format!("{phase}/election")) {
+            assert!(table.claim(claim).expect("is live").info.is_candidate());
+        }
+        for claim in holder_and_waiter(format!("{phase}/renewed")) {
+            let lease = table.lease(claim).expect("is durable");
+            assert_eq!(lease.default_ttl_ms(), 1_800_000);
+        }
+    }
+    let quotas = table.pending_consents().flat_map(|it| &it.quota_prefixes);
+    let quotas: Vec<&str> = quotas.map(|prefix| &**prefix).collect();
+    assert_eq!(quotas, ["consent/"; 3]);
 }
 
 /// An unknown format must not make an operator throw data away.

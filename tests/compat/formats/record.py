@@ -10,7 +10,7 @@ The archive fixtures/NAME.tar.gz contains what kill -9 has left of a cluster:
     data-4          a follower that stopped early, so that it has stored an older table than the others
     state-a         the state directory of a sidecar
     backup          if the release has backups
-    expected.json   the release's own answers, and its greatest token
+    expected.json   the release's own answers, its table version and its greatest token
 
 Node 1 has founded the cluster and was removed. `make build` in a checkout of the release gives its binary.
 """
@@ -46,6 +46,11 @@ FIXTURES = {
 }
 SNAPSHOT_ENTRIES = 100_000  # no release has a setting for this
 HOUR_MS = 3_600_000
+CONSENT_POLICY = """\
+  - prefix: consent/
+    max_claims: 10
+    consent: {validators: [pod-b], needed: 1, within_ms: 3600000}
+"""
 TRACE = {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}
 
 
@@ -53,6 +58,7 @@ class Recorder:
     def __init__(self, fixture, cluster):
         self.fixture, self.cluster, self.directory = fixture, cluster, cluster.directory
         self.sidecars, self.locks, self.token, self.leader = {}, set(), 0, 1
+        self.table_version = 0
 
     def address(self, offset):
         return f"127.0.0.1:{self.fixture.port + offset}"
@@ -76,12 +82,12 @@ class Recorder:
     def operate(self, *words):
         wait_for(words, lambda: self.cluster.nodes[self.leader].run(*words, code=None), lambda done: done.returncode == 0)
 
-    def claim(self, sidecar, claim_id, status, **body):
+    def claim(self, sidecar, claim_id, status, headers=(), **body):
         if "lock" in body:
             self.locks.add(body["lock"])
         if status == 202:
             body |= {"queue": True}
-        answer = self.sidecars[sidecar].call("PUT", f"/v1/claims/{claim_id}", {"ttl_ms": HOUR_MS, **body}, TRACE)
+        answer = self.sidecars[sidecar].call("PUT", f"/v1/claims/{claim_id}", {"ttl_ms": HOUR_MS, **body}, TRACE | dict(headers))
         claim = expect(status, answer)
         self.token = max(self.token, claim.get("token") or 0)
         return claim
@@ -133,7 +139,31 @@ class Recorder:
         self.claim("b", f"{p}-try", 409, lock=f"{p}/recalled")
         if self.fixture.durable:
             self.claim("a", f"{p}-durable-0123456789abcdef", 201, lock=f"{p}/durable", durable=True)
+        if self.table_version >= 5:
+            self.use_version_5(p)
         self.claim_locally(f"{p}-local", f"{p}/delegated")
+
+    def use_version_5(self, p):
+        """Sets the fields that this table version adds. All other claims fill its chunks of history and of free locks."""
+        for name, status in (("b", 201), ("a", 202)):
+            self.claim(name, f"{p}-candidate-{name}", status, {"prefer": "candidate"}, lock=f"{p}/election")
+        first, second, third, pending = (f"{p}-{it}-0123456789abcdef" for it in ("first", "second", "third", "pending"))
+        self.claim("b", first, 201, lock=f"{p}/renewed")  # not durable: a restart forgets how long those were held
+        for claim_id in (second, third):
+            self.claim("a", claim_id, 202, lock=f"{p}/renewed", durable=True)
+        self.claim("a", pending, 202, lock=f"consent/{p}", durable=True)
+        # The sidecar confirms a grant from the queue.
+        self.release("b", first)
+        wait_for("the hand-over", lambda: self.sidecars["a"].read(f"/v1/claims/{second}")["state"] == "granted")
+        for claim_id in (second, third, pending):
+            expect(200, self.sidecars["b"].call("POST", f"/v1/claims/{claim_id}/renew", {"ttl_ms": HOUR_MS // 2, "value": "v2"}))
+        # A repeated order of two classes that end in a colon.
+        for turn in range(2):
+            for name in ("outer", "inner"):
+                self.claim("b", f"{p}-{name}-{turn}", 201, lock=f"{p}-{name}:{turn}", owner=f"{p}-ordered-{turn}")
+        # The list pauses delegations, with a hint in the log.
+        self.claim_locally(f"{p}-listed", f"{p}/listed/1")
+        read(self.admin(), f"/v1/locks?prefix={p}/listed/&consistency=linearizable")
 
     def force_snapshot(self):
         """Each refused claim is a log entry that leaves no trace in the table."""
@@ -147,10 +177,16 @@ class Recorder:
         stop_all([self.sidecars.pop("c")], 30)
 
     def force_stored_table(self):
-        """A node stores its table after 2,048 changes."""
-        for turn in range(32):
+        """A node stores its table after at most 2,458 changed objects. Free locks share chunks, so these are all held at once."""
+        def copies():
+            return sum(it.read_bytes().count(b"middle-holder") for it in self.directory.glob("data-2/db/*.log"))
+
+        before = copies()
+        for turn in range(40):
             self.claim("b", f"many-{turn}", 201, locks=[{"name": f"z/{turn}/{number}"} for number in range(64)])
+        for turn in range(40):
             self.release("b", f"many-{turn}")
+        wait_for("the stored table", copies, lambda it: it > before)
 
     def replace_founder(self):
         """After a snapshot, the new nodes get that and not the long log."""
@@ -174,9 +210,10 @@ class Recorder:
         self.start_sidecar("a")
         self.start_sidecar("b", "--no-delegations")
         self.wait_for_sidecars()
+        self.table_version = read(self.admin(), "/v1/cluster").get("table_version", 0)
         if self.fixture.durable:
             policies = self.directory / "policies.yaml"
-            policies.write_text("policies:\n  - prefix: jobs/\n    lock_delay_ms: 5000\n")
+            policies.write_text("policies:\n  - prefix: jobs/\n    lock_delay_ms: 5000\n" + CONSENT_POLICY * (self.table_version >= 5))
             self.operate("policies", "apply", policies)
         self.use_locks("early")
         if self.fixture.snapshot:
@@ -189,7 +226,7 @@ class Recorder:
         for name in "ab":
             self.sidecars[name].kill()
         status = read(self.admin(), "/v1/cluster")
-        expected = {"port": self.fixture.port, "cluster_id": status["cluster_id"], "token": self.token}
+        expected = {"port": self.fixture.port, "cluster_id": status["cluster_id"], "token": self.token, "table_version": self.table_version}
         (self.directory / "expected.json").write_text(json.dumps(expected | {"answers": self.answers()}, indent=1))
         if self.fixture.backup:
             self.operate("backup", "--out", self.directory / "backup")

@@ -82,6 +82,9 @@ fn state_directories_of_all_releases_keep_their_claims() {
         assert_eq!(token("late-local"), fixture.last_token());
         let latest = saved.latest_tokens[&claim("late-local").delegation_seq.unwrap()];
         assert_eq!(latest.any.unwrap().get(), fixture.last_token());
+        if fixture.has_version_5() {
+            assert!(claim("late-candidate-a").request.is_candidate());
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 """A cluster and its sidecars, as processes on this machine."""
 
 import json
+import os
 from pathlib import Path
 
 from .processes import reserve_address
@@ -52,7 +53,9 @@ class Cluster:
             self.nodes[number].kill()
         grpc, http, data = grpc or reserve_address(), http or reserve_address(), f"{self.directory}/data-{number}"
         command = [binary or self.binary, "core", "--node-id", str(number), "--data-dir", data, "--grpc", grpc, "--http", http]
-        self.nodes[number] = Node(number, [*command, *self._flags, *flags], f"{self.directory}/core-{number}.log", self._env,
+        # Without this variable, empty nodes wait for some seconds before they found a cluster.
+        env = {**(os.environ if self._env is None else self._env), "SIDELOCK_THROWAWAY_CLUSTER": "1"}
+        self.nodes[number] = Node(number, [*command, *self._flags, *flags], f"{self.directory}/core-{number}.log", env,
                                   http=http, grpc=grpc, data=data, tls=self._tls)
         return self.nodes[number]
 

@@ -3,7 +3,7 @@
 import contextlib
 import os
 import re
-import shutil
+import sys
 
 import pages
 from copies import Copy, Wrong, living, same
@@ -11,8 +11,7 @@ from pykit import Certificates, Cluster, call, clean_environment, run, wait_for
 from pykit.production import Credentials, ProductionCluster
 from sidecar import Sidecar
 
-NEW, LOST = 4, 2  # the node that the guide adds, and the one that it replaces
-HELD = "orders/42"  # the lock that it looks at and takes away
+HELD = "orders/42"  # the lock that the manual looks at and takes away
 PRINTS = re.compile(r"# prints (\S+?)(?:: .*)?$", re.MULTILINE)  # a block with such comments prints exactly these lines
 # The pages of each run, in the order in which their commands are pasted. A section that a run names after `#` belongs only to that run.
 PAGES = {
@@ -22,12 +21,34 @@ PAGES = {
     "policies": ["reference/policies"],
     "coming-from": ["guide/migrating"],
 }
+# The scenarios of machines/run, which follow the numbered steps of the procedures.
+ON_MACHINES = ("from_one_node", "from_three_nodes", "all_founders_lost")
 
 
 def play(binary, work, document):
     directory = f"{work}/{document}"
     os.mkdir(directory)
     {"operators": operators, "tls": own_certificates, "teams": teams, "policies": policies, "coming-from": coming_from}[document](binary, directory)
+
+
+def isolated(*command):
+    """Runs the command in namespaces of its own. Its processes end with it, and it ends with the calling thread."""
+    namespaces = ["--net", "--pid", "--mount-proc", "--kill-child", *["--map-root-user"] * (os.geteuid() != 0)]
+    env = clean_environment(PATH=f"{os.environ['PATH']}:/usr/sbin:/sbin")
+    return run("setpriv", "--pdeathsig", "KILL", "unshare", *namespaces, *command, env=env, code=None, timeout=300)
+
+
+def why_no_machines():
+    done = isolated("sh", "-ec", "ip link add name switch type bridge; ip link add name one type veth peer name two")
+    return done.returncode and f"network namespaces are not available: {done.stderr.strip()}"
+
+
+def play_on_machines(binary, work, scenario):
+    directory = f"{work}/{scenario}"
+    os.mkdir(directory)
+    done = isolated("env", f"--chdir={directory}", sys.executable, "-B", f"{pages.ROOT}/tests/process/guide/machines/run", binary, scenario)
+    if done.returncode:
+        raise Wrong(f"\n{done.stdout}{done.stderr}")
 
 
 def commands_of(entry):
@@ -103,7 +124,7 @@ def coming_from(binary, directory):
 
 
 class Site(contextlib.ExitStack):
-    """What the reader has: a cluster that grows and loses a disk, as the guide wants it."""
+    """What the reader has: a cluster and two sidecars."""
 
     def __init__(self, binary, directory):
         super().__init__()
@@ -116,41 +137,20 @@ class Site(contextlib.ExitStack):
         cluster.start()
         return cluster
 
-    def disks(self):
-        return {it["node"]: it["disk"] for it in self.cluster.status().get("members", [])}
-
-    def enter(self, number):
-        """Starts a node with an empty directory, and waits until the leader has heard of it."""
-        node = self.cluster.add_node(number, "--join", self.cluster.nodes[1].grpc)
-        shutil.rmtree(node.data, ignore_errors=True)
-        node.start()
-        waits = lambda: any(it["node"] == number for it in self.cluster.status().get("applicants", []))
-        wait_for(f"node {number} to ask for admission", waits)
-
-    def prepare(self, block):
-        """What a reader has done before a block, and where he runs it: on the leader's machine."""
-        if f"cluster add {NEW}" in block:
-            self.enter(NEW)
-        if f"cluster replace {LOST}" in block:
-            self.enter(LOST)
+    def prepare(self, _block):
         return variables(self.cluster.wait_for_leader(), self.cluster.sidecars[0])
 
 
 def operators(binary, directory):
-    """In the end the cluster has its three nodes, one of them with another disk, and the lock was taken away."""
+    """In the end the lock was taken away."""
     with Site(binary, directory) as site:
         cluster = site.start(site.cluster)
         sidecar = cluster.sidecars_http[0]
         status, answer = call(sidecar, "PUT", "/v1/claims/held", {"lock": HELD, "ttl_ms": 600_000})
         if status != 201:
             raise Wrong(f"no hold to look at: {status} {answer}")
-        before = site.disks()
         paste("operators", directory, site.prepare)
         wait_for("the hold to be broken", lambda: call(sidecar, "GET", "/v1/claims/held")[1]["state"] == "revoked")
-        after, members = site.disks(), cluster.status()["members"]
-        changed = [node for node in after if before.get(node) != after[node]]
-        if sorted(after) != [1, 2, 3] or changed != [LOST] or any(it["role"] != "voter" for it in members):
-            raise Wrong(f"in the end the cluster is {members}; in the beginning its disks were {before}")
 
 
 def policies(binary, directory):

@@ -3,6 +3,7 @@
 import dataclasses
 import os
 import re
+import textwrap
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", "..", ".."))
 GUIDE = f"{ROOT}/docs/guide"
@@ -122,6 +123,14 @@ def only_block(path, fence, section=None):
 def commands(path, section=None):
     """The blocks of shell that a healthy cluster can take; those that it cannot are marked `console`."""
     return [text for info, text in _blocks(_lines(path, section)) if info == "```sh"]
+
+
+def steps(path, heading):
+    """The blocks of shell between this heading and the next one, including those in lists and those marked `console`."""
+    (text,) = re.findall(rf"(?ms)^##+ {re.escape(heading)}\n(.*?)(?=^##|\Z)", "\n".join(_lines(path)))
+    blocks = [textwrap.dedent(it) for it in re.findall(r"(?ms)^ *```(?:sh|console)\n(.*?)^ *```$", text)]
+    assert blocks, f"no commands were found below {heading}"
+    return blocks
 
 
 def scripts_without_a_sidecar():

@@ -12,4 +12,5 @@ mod sidecar_memory;
 
 mod dev_cluster;
 mod local_api;
+mod systemd;
 mod unix_socket;

@@ -13,7 +13,7 @@ use super::local_api::LocalApiServer;
 use super::shutdown::ShutdownSignals;
 use super::sidecar_memory::MemoryArgs;
 use super::unix_socket::SocketPermissions;
-use super::{listeners, unix_socket};
+use super::{listeners, systemd, unix_socket};
 use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::page_args::PageArgs;
 use crate::cli::tls_args;
@@ -204,6 +204,8 @@ pub async fn run(args: Args) -> CommandResult {
     for (address, _) in &admin {
         tracing::info!("listening for probes and metrics on http://{address}");
     }
+    // All listeners are bound. Waiting for the cluster too would hold up the machine's boot during an outage.
+    tokio::task::spawn_blocking(systemd::notify_ready);
     let server = LocalApiServer {
         tcp,
         unix_socket,

@@ -51,6 +51,12 @@ pub struct Args {
 }
 
 impl Args {
+    /// Whether the lock's name follows the first `--` of the command line without need, as in `run $UNSET -- bash deploy.sh`.
+    pub fn name_looks_like_command(&self, words: impl Iterator<Item = OsString>) -> bool {
+        let words_after_dashes = words.skip_while(|word| word != "--").skip(1).count();
+        words_after_dashes > self.command.len() && !self.claim.name.starts_with('-')
+    }
+
     /// The name of the program, without its arguments.
     pub fn program(&self) -> String {
         let path = Path::new(&self.command[0]);

@@ -36,6 +36,13 @@ enum CommandEnd {
 }
 
 pub async fn run(args: Args) -> CommandResult {
+    if args.name_looks_like_command(std::env::args_os()) {
+        print::note(&format!(
+            "warning: no lock name before `--`, so the lock is {:?} and the command is {:?}. Is a variable unset? Write `sidelock run NAME -- CMD`",
+            args.claim.name,
+            args.program()
+        ));
+    }
     let on_terminal = File::open("/dev/tty").is_ok();
     let outcome = run_locked(&args, on_terminal).await;
     let interrupted = matches!(outcome, Ok(code) if code == signal_exit_code(Signal::INT));

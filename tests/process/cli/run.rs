@@ -53,6 +53,28 @@ fn the_command_gets_variables_and_run_exits_with_its_code() {
 }
 
 #[test]
+fn a_name_after_the_dashes_works_with_a_warning() {
+    let sidecar = FakeSidecar::start(Behavior::Good, LEASE_MS);
+    for (words, warns) in [
+        ("-n -- env true", true),
+        ("-- env true -- a", true),
+        ("job -- true", false),
+        ("job -- true -- job", false),
+        ("job true -- job a", false),
+        ("-- -job true", false),
+    ] {
+        let output = output(sidecar.run().args(words.split(' ')));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{words}: {error}");
+        assert_eq!(
+            error.contains("no lock name before `--`"),
+            warns,
+            "{words}: {error}"
+        );
+    }
+}
+
+#[test]
 fn a_sidecar_that_is_too_old_gets_a_clear_message() {
     let sidecar = FakeSidecar::start(Behavior::Older, LEASE_MS);
     let output = output(sidecar.run().args(["x", "echo", "ran"]));

@@ -48,6 +48,8 @@ impl LocalReads<'_> {
             return None;
         }
         let value = match verify {
+            // An operator may have broken the lock, and no recall can arrive.
+            Some(_) if self.session.is_quorum_lost(self.now) => return None,
             Some(VerifyToken { token, .. }) => {
                 // The cluster knows more about tokens that nobody holds.
                 let is_held = lock.holders.iter().any(|holder| holder.token == *token);
@@ -63,21 +65,6 @@ impl LocalReads<'_> {
             linearizable: verify.is_some(),
             ..ReadResult::current(value)
         })
-    }
-
-    /// Confirms a token to its holder here while there is no quorum, until the safe deadline. With a quorum, the
-    /// cluster answers: only it knows whether an operator has broken the lock.
-    pub fn verify_held_token(&self, query: &AnyQuery) -> Option<ReadResult<AnyOutput>> {
-        let VerifyToken { name, token } = query.get()?;
-        self.session.safe_deadline(self.now)?;
-        let mut holders = self.holders(name);
-        holders.find(|(_, _, held)| held == token)?;
-        let status = TokenStatus {
-            is_current: true,
-            is_held: true,
-            newest_token: Some(*token),
-        };
-        Some(ReadResult::current(AnyOutput::new::<VerifyToken>(status)))
     }
 
     /// A lock that claims of this sidecar hold, as far as the sidecar knows. Others may wait for it.

@@ -554,6 +554,19 @@ fn only_the_cluster_can_say_that_nobody_waits_for_a_delegated_lock() {
 }
 
 #[test]
+fn without_a_quorum_a_delegation_confirms_no_token() {
+    let (mut bench, _) = with_delegation();
+    let token = bench.renew("first").unwrap().tokens[0];
+    bench.disconnect();
+    bench.pass(sidelock_testkit::sidecar::test_bench::NO_QUORUM_AFTER);
+    assert!(bench.view("first").safe_for.is_some());
+    let name = LockName::parse("a").unwrap();
+    let query = VerifyToken { name, token }.erase();
+    let read = bench.step(|manager, now| manager.read(now, query, Consistency::Linearizable));
+    assert!(matches!(read, Completion::Ready(Err(_))));
+}
+
+#[test]
 fn a_recalled_lock_is_not_read_locally() {
     let (mut bench, seq) = with_delegation();
     let token = bench.renew("first").unwrap().tokens[0];

@@ -419,7 +419,7 @@ fn a_prefix_is_added_to_names_and_removed_from_responses() {
 }
 
 #[test]
-fn without_a_quorum_verify_works_for_own_claims_until_the_deadline() {
+fn without_a_quorum_verify_confirms_no_token() {
     let mut bench = Bench::open();
     let (_, view) = bench.claim_granted("c", request("a"), 7);
     let token = view.tokens[0];
@@ -433,13 +433,11 @@ fn without_a_quorum_verify_works_for_own_claims_until_the_deadline() {
         .erase();
         bench.step(|manager, now| manager.read(now, request, Consistency::Linearizable))
     };
-    match verify(&mut bench, token) {
-        Completion::Ready(Ok(read)) => match read.value.get::<VerifyToken>() {
-            Some(view) => assert!(view.is_current && view.is_held),
-            other => panic!("{other:?}"),
-        },
-        other => panic!("{other:?}"),
-    }
+    // An operator may have broken the lock.
+    assert!(matches!(
+        verify(&mut bench, token),
+        Completion::Ready(Err(_))
+    ));
     let another = Token::new(token.get() + 1).expect("a token");
     assert!(matches!(
         verify(&mut bench, another),

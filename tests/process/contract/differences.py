@@ -92,7 +92,7 @@ KEEPS_LEASE = Difference(
     " lease expires.")
 NEEDS_QUORUM = Difference(
     ["durable", "Redis"], ["read-only mode"],
-    "Renewals, releases and `verify` fail until the sidecar reaches a quorum again, because the cluster keeps the lease.")
+    "Renewals and releases fail until the sidecar reaches a quorum again, because the cluster keeps the lease.")
 OUTLIVES_DRAIN = Difference(
     ["durable"], ["drain"],
     "A sidecar that shuts down does not wait for the claim to be released. The claim keeps its lock.")

@@ -162,13 +162,14 @@ def read_only_mode(cell):
         refused = cell.claim(lock=cell.other_lock)
         assert refused.request() in UNAVAILABLE, refused.answer
         _, verdict = cell.a.call("POST", f"{lock_path(cell.lock)}/verify", {"token": token})
-        outcomes = verdict.get("code") or verdict["current"], holder.renew(), holder.release()
+        assert verdict.get("code") in UNAVAILABLE, verdict
+        outcomes = holder.renew(), holder.release()
     finally:
         node.start()
     if cell.differs(NEEDS_QUORUM):
         assert set(outcomes) <= set(UNAVAILABLE), outcomes
         equal(eventually(holder.release, lambda seen: seen not in UNAVAILABLE), "released")
     else:
-        equal(outcomes, (True, "granted", "released" if cell.differs(LOCAL_RELEASE) else "accepted"))
+        equal(outcomes, ("granted", "released" if cell.differs(LOCAL_RELEASE) else "accepted"))
     becomes(lambda: cell.claim(cell.b).request(), "granted")
     becomes(lambda: cell.claim(cell.b, cell.other_lock).request(), "granted")

@@ -149,7 +149,7 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
         }))
     ));
     assert_eq!(driver.current_mode(), SidecarMode::ReadOnly);
-    // The sidecar can verify only the tokens of its own claims.
+    // The sidecar verifies no token, not even that of its own claim.
     let own = in_time(driver.read(
         VerifyToken {
             name: name("a"),
@@ -158,7 +158,7 @@ async fn without_a_connection_claims_are_refused_and_releases_accepted() {
         Consistency::Linearizable,
     ))
     .await;
-    assert!(own.is_ok_and(|own| own.value.is_held && own.value.is_current));
+    assert!(matches!(own, Err(Unavailable::Outage { .. })));
     assert!(matches!(
         in_time(driver.read(
             VerifyToken {

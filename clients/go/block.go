@@ -39,7 +39,8 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 	if stack.owner == "" || slices.ContainsFunc(stack.locks, (*Lock).endsByItself) {
 		stack.owner = newID()
 	}
-	lock, err := c.lock(ctx, request, caller, stack.owner)
+	// The prefix states that no outer block can end while this one waits.
+	lock, err := c.lock(ctx, request, caller, "stack."+stack.owner)
 	if err != nil {
 		if ctx.Err() != nil || isOutage(err) {
 			stack.owner = ""

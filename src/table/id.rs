@@ -114,6 +114,7 @@ impl OwnerId {
     /// Begins a stored form in which `~` and two hexadecimal digits stand for a byte.
     const ESCAPED: &str = "~~";
     const IMPLICIT: &str = "~auto.";
+    const CALL_STACK: &str = "~auto.stack.";
 
     /// The default owner: the claim itself. Both share one text, because there may be a million claims.
     pub fn of(claim: &ClaimId) -> Self {
@@ -155,6 +156,11 @@ impl OwnerId {
 
     pub fn is_implicit(&self) -> bool {
         self.0.starts_with(Self::IMPLICIT)
+    }
+
+    /// Whether the client package has stated that no outer block of this implicit owner can end while an inner one waits.
+    pub fn is_call_stack(&self) -> bool {
+        self.0.starts_with(Self::CALL_STACK)
     }
 
     /// The text for people.

@@ -208,7 +208,8 @@ class BaseLock:
         statement = block_caller and with_statement(block_caller)
         if statement and "owner" not in body and not body.get("durable"):
             self._block = Block(actor, statement, self._is_held)
-            body["implicit_owner"] = self._block.owner
+            # The prefix states that no outer block can end while this one waits.
+            body["implicit_owner"] = f"stack.{self._block.owner}"
         if self._request.holder_info:
             body.setdefault("app", holder_info(actor))
         headers = trace_headers() + ("Prefer: candidate\r\n" if self._request.candidate else "")

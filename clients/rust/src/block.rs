@@ -90,7 +90,8 @@ pub(crate) async fn run<F: Future>(
     let owner = loan.as_deref_mut().map_or_else(random_id, |owner| std::mem::replace(owner, random_id()));
     let is_durable = request.is_durable();
     let mut give_back = || loan.iter_mut().for_each(|loan| owner.clone_into(loan));
-    let lock = client.acquire(request.field("implicit_owner", owner.as_str()), call_site).await;
+    // The prefix states that no outer block can end while this one waits.
+    let lock = client.acquire(request.field("implicit_owner", format!("stack.{owner}")), call_site).await;
     let lock = Arc::new(lock.inspect_err(|error| {
         if error.is_contention() || error.code == "deadlock" {
             give_back();

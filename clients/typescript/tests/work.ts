@@ -40,6 +40,16 @@ check("resign aborts the signal before the next leader begins", async (name) => 
   await second.resign();
 });
 
+check("a follow-up that nobody awaits runs after its block", async (name) => {
+  const followUp = async () => await client.withLock(name, { waitMs: Infinity }, (held) => held.token);
+  const { first, next } = await client.withLock(name, {}, async (held) => {
+    const next = followUp();
+    await Promise.race([next, queued(name)]);
+    return { first: held.token, next };
+  });
+  assert.ok((await next) > first);
+});
+
 check("resign waits for the work of lead", async (name) => {
   const [election, begun, steps] = [client.election(name), gate(), [] as string[]];
   const leading = election.lead("first", {}, async (held) => {

@@ -57,7 +57,8 @@ pub struct ClaimRequestBody {
     pub owner: Option<String>,
     /// An owner that a client library has derived from a thread or task. It serves only to detect deadlocks, and is ignored
     /// beside `owner`, `durable` or `min_hold_ms`, for a second exclusive claim on a lock, and where an enforced lock
-    /// order could refuse the claim.
+    /// order could refuse the claim. The prefix `stack.` states that no outer block can end while an inner one waits. An
+    /// unlimited wait for an exclusive lock of the same owner then gets `deadlock`.
     #[schema(
         nullable = false,
         min_length = 1,

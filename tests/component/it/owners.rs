@@ -92,7 +92,8 @@ async fn a_block_that_fails_on_its_own_lock_is_reported_and_told_of_reentrant() 
     for kind in ["session", "delegated", "durable"] {
         for (field, wait, code, reports) in &waits {
             let lock = format!("{kind}-{code}");
-            let mut body = json!({"lock": lock, "implicit_owner": lock, "ttl_ms": 600_000});
+            let mut body =
+                json!({"lock": lock, "implicit_owner": format!("stack.{lock}"), "ttl_ms": 600_000});
             let outer = match kind {
                 "delegated" => take_locally(&served, &body).await,
                 _ => put(&served, &lock, body.clone()).await.json(),
@@ -107,6 +108,26 @@ async fn a_block_that_fails_on_its_own_lock_is_reported_and_told_of_reentrant() 
             let view = get(&served, &format!("/v1/locks/{lock}")).await;
             assert_eq!(view["holders"][0]["claim_id"], outer["claim_id"], "{lock}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follow_up_that_its_block_may_not_await_is_reported_and_gets_the_lock() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    for kind in ["session", "delegated", "durable"] {
+        let mut body = json!({"lock": kind, "implicit_owner": kind, "ttl_ms": 600_000});
+        let outer = match kind {
+            "delegated" => take_locally(&served, &body).await,
+            _ => put(&served, kind, body.clone()).await.json(),
+        };
+        (body["wait_forever"], body["queue"]) = (json!(true), json!(true));
+        body["durable"] = json!(kind == "durable");
+        let inner = format!("follow-up-of-a-block-{kind}");
+        assert_eq!(put(&served, &inner, body).await.status, 202, "{kind}");
+        assert_eq!(deadlocks_on(&served, kind).await, 1, "{kind}");
+        delete(&served, outer["claim_id"].as_str().unwrap()).await;
+        until_state(&served, &inner, "granted").await;
     }
 }
 

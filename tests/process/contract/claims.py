@@ -285,7 +285,7 @@ def nested_block(cell):
     if not cell.deployment.has_policy:  # the policy limits every wait
         waits.append((cell.other_lock, {"wait_ms": None, "wait_forever": True}, "deadlock"))
     for lock, wait, code in waits:
-        block = {"owner": None, "implicit_owner": uuid.uuid4().hex}
+        block = {"owner": None, "implicit_owner": f"stack.{uuid.uuid4().hex}"}
         outer = (DelegatedClaim if cell.kind == "delegated" else HttpClaim)(cell.a, lock, **block).take()
         inner = cell.waiter(lock=lock, **block, **wait)
         equal(inner.request(), code)

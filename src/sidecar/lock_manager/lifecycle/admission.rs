@@ -18,7 +18,7 @@ use crate::session::operation_queue::RequestTarget;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::memory_budget::{MemoryUse, Priority};
 use sidelock_table::apply::policy::WAITERS_MAX;
-use sidelock_table::id::ClaimId;
+use sidelock_table::id::{ClaimId, OwnerId};
 
 /// Live claims of a sidecar, also without a memory budget. The limit is far above what one pod uses.
 const CLAIMS_MAX: usize = 2_000_000;
@@ -42,7 +42,9 @@ impl Step<'_> {
             let info = request.claim_info(id, &trace.linkable_id());
             if let Some(edge) = self.self_wait_edge(outer, &request, info) {
                 self.report_self_wait(outer, &edge);
-                return Err(ClaimError::Deadlock(vec![edge]));
+                if request.owner.as_ref().is_some_and(OwnerId::is_call_stack) {
+                    return Err(ClaimError::Deadlock(vec![edge]));
+                }
             }
         }
         if request.has_implicit_owner() && !self.suits_implicit_owner(&request) {

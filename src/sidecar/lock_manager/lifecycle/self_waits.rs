@@ -2,7 +2,8 @@
 //!
 //! The cluster would refuse such a claim at once. But programs rely on a wait lasting as long as they have stated, and the
 //! outer block may still end in time: a TypeScript block need not await the functions that it starts. So the claim waits
-//! without the owner, and the cluster learns of the deadlock only when the claim fails.
+//! without the owner, and is reported when it fails, or at once if its wait has no limit. Such a wait is refused only if
+//! the client library has stated that the blocks are on one call stack.
 
 use std::collections::BTreeMap;
 

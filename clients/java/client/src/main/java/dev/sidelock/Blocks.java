@@ -58,7 +58,8 @@ final class Blocks {
         if (owner == null || locks.stream().anyMatch(Lock::endsByItself)) owner = Sidecar.newId();
         var wait = parent == null && locks.isEmpty() ? null : BlockWait.begin(request, parent, locks);
         try {
-            return client.lock(request, owner);
+            // The prefix states that no outer block can end while this one waits.
+            return client.lock(request, "stack." + owner);
         } catch (InterruptedException | LockException error) {
             if (!(error instanceof LockException refusal) || Outage.isOutage(refusal)) owner = null;
             throw error;

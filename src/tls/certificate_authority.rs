@@ -13,7 +13,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
 use x509_parser::prelude::FromDer;
 
-use super::pem;
+use super::{identity, pem};
 use sidelock_platform::clock::unix_seconds;
 
 /// How far the clocks of other machines may be behind.
@@ -84,6 +84,14 @@ impl CertificateAuthority {
         })
     }
 
+    /// Whether the key belongs to the first certificate in [`Self::pem`].
+    pub fn has_matching_key(&self) -> bool {
+        let key = self.issuer.key().public_key_raw();
+        inspect(&self.pem, |it| {
+            Some(*it.public_key().subject_public_key.data == *key)
+        }) == Some(true)
+    }
+
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
@@ -148,13 +156,26 @@ impl CertificateAuthority {
 }
 
 impl Subject {
+    /// The identity or a host of this subject for which the first certificate in `pem` is not valid.
+    pub fn name_missing_in(&self, pem: &str) -> Option<&String> {
+        let wanted = self.uris.first().unwrap_or(&self.common_name);
+        let chain = pem::parse_certificates(pem.as_bytes()).unwrap_or_default();
+        if chain
+            .first()
+            .and_then(identity::from_certificate)
+            .is_none_or(|(found, _)| *found != **wanted)
+        {
+            return Some(wanted);
+        }
+        let hosts = inspect(pem, |it| Some(hosts_of(it))).unwrap_or_default();
+        self.hosts
+            .iter()
+            .find(|host| !hosts.contains(&normalized(host)))
+    }
+
     /// Whether the first certificate in `pem` has exactly this common name and these hosts.
     pub fn matches(&self, pem: &str) -> bool {
-        let normalized = |host: &String| match host.parse::<IpAddr>() {
-            Ok(address) => address.to_string(),
-            Err(_name) => host.clone(),
-        };
-        let mut wanted: Vec<String> = self.hosts.iter().map(normalized).collect();
+        let mut wanted: Vec<String> = self.hosts.iter().map(|it| normalized(it)).collect();
         wanted.sort();
         let matches = inspect(pem, |certificate| {
             let name = certificate.subject().iter_common_name().next()?;
@@ -164,6 +185,11 @@ impl Subject {
         });
         matches == Some(true)
     }
+}
+
+fn normalized(host: &str) -> String {
+    host.parse::<IpAddr>()
+        .map_or_else(|_name| host.to_owned(), |address| address.to_string())
 }
 
 /// Whole days until the first certificate in `pem` expires. `None` if there is none.
@@ -261,7 +287,7 @@ fn rsa_to_pkcs8(key: &[u8]) -> Result<Vec<u8>, String> {
     element(SEQUENCE, &[HEAD, &element(OCTET_STRING, key)?].concat())
 }
 
-fn lifetime_of(days: u16) -> std::time::Duration {
+pub fn lifetime_of(days: u16) -> std::time::Duration {
     Duration::days(days.into()).unsigned_abs()
 }
 

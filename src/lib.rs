@@ -2,6 +2,9 @@
 //!
 //! A claim travels from the HTTP API (`api`) through the sidecar (`sidecar`) to the leader of the cluster (`core`), which
 //! applies it to the lock table (`table`). docs/internals/architecture.md follows this path file by file.
+//!
+//! This crate and those that it re-exports are internal to the server: their paths and types may change in any release. The
+//! Rust API of Sidelock is the crate `sidelock-client`, in `clients/rust`.
 
 pub mod cli;
 

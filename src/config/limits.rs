@@ -73,6 +73,8 @@ pub const TUNNELS_PER_CONNECTION_MAX: usize = 4;
 pub const TUNNEL_CHUNK_BYTES: usize = 16 * 1024;
 /// Tunnels (sidecar connections that a node relays) that `GET /v1/cluster` lists for each node. It counts all of them.
 pub const TUNNELS_LISTED_MAX: usize = 100;
+/// Users of a certificate authority that `GET /v1/cluster` lists for each node. It counts all of them.
+pub const AUTHORITY_USERS_LISTED_MAX: usize = 20;
 /// Addresses of present and former members in each of a node's caches. A full cache starts again empty.
 pub const PEER_ADDRESSES_MAX: usize = 256;
 /// The same for the IP addresses of nodes, in nodes and sidecars. The nodes of the largest fleet fit.

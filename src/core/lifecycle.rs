@@ -100,6 +100,7 @@ impl NodeLifecycle {
         };
         tokio::select! {
             reason = run => reason,
+            error = self.storage.watch_files() => error.to_string().into(),
             failure = disk_failure.wait_for(Option::is_some) => match failure {
                 Ok(reason) => reason.clone().unwrap_or_else(|| "the disk failed".into()),
                 Err(_closed) => "the storage was closed".into(),
@@ -131,6 +132,7 @@ impl NodeLifecycle {
             &self.storage,
             network.clone(),
             Some(self.runtimes.apply.clone()),
+            self.clock.clone(),
         )
         .await?;
         let (table, tasks) = ReplicatedTable::start(
@@ -220,7 +222,7 @@ impl NodeLifecycle {
             .into(),
             Departure::Removed => {
                 self.local_node.report_problem(format!(
-                    "this node was removed from the cluster and takes no part in it any more; to use it again, empty {dir} and start it with --join"
+                    "this node was removed from the cluster and takes no part in it any more; to use it again, empty {dir} and start it with all nodes in --peers"
                 ));
                 std::future::pending().await
             }

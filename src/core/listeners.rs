@@ -263,7 +263,12 @@ impl GrpcListener {
 
 /// The services for other nodes. Raft's thread serves no others.
 fn node_routes(services: &GrpcServices, access: &AccessControl) -> Routes {
-    let raft = raft_server(services.group.clone(), services.storage.clone());
+    let former_members = services.local_node.former_members().clone();
+    let raft = raft_server(
+        services.group.clone(),
+        services.storage.clone(),
+        former_members,
+    );
     let membership = membership_server(services.local_node.clone());
     let timers = timers_server(services.group.clone(), services.table.clone());
     Routes::new(InterceptedService::new(raft, access.nodes_only()))

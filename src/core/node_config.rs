@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::auth::access::AccessControl;
 use super::backup::error::BackupError;
@@ -40,6 +41,8 @@ pub struct Config {
     pub prefers_leading: bool,
     /// Forms a cluster of one node if there are neither `peers` nor a `join_address`.
     pub single_node: bool,
+    /// How long an empty node waits for calls of a former cluster before it forms a new one. Zero for throwaway clusters.
+    pub founding_delay: Duration,
     /// Whether sidecars may break locks through this node, as in `sidelock dev`.
     pub breaks_allowed: bool,
     pub access_control: AccessControl,
@@ -77,6 +80,7 @@ impl Config {
             fleet_name: None,
             prefers_leading: false,
             single_node: true,
+            founding_delay: Duration::ZERO,
             breaks_allowed: true,
             access_control: AccessControl::default(),
             allow_plaintext: false,
@@ -121,6 +125,10 @@ pub enum StartError {
     NoPeers { dir: PathBuf },
     #[error("--peers: {0}")]
     Peers(String),
+    #[error(
+        "other nodes cannot call this one at {address}: pass --peers with all nodes instead of --join, or add --advertise HOST:PORT"
+    )]
+    UnspecifiedAddress { address: SocketAddr },
     #[error("--restore: {0}")]
     Restore(#[from] BackupError),
 }
@@ -194,6 +202,13 @@ pub(super) fn local_node_config(
     // A single node may have a new port at each start.
     let updates_address = advertised.is_some() || config.single_node;
     let grpc_address = advertised.unwrap_or_else(|| grpc.to_string());
+    if config.join_address.is_some()
+        && identity.cluster_id.is_none()
+        && let Ok(address) = grpc_address.parse::<SocketAddr>()
+        && address.ip().is_unspecified()
+    {
+        return Err(StartError::UnspecifiedAddress { address });
+    }
     let http_address = match grpc_address.rsplit_once(':') {
         // If HTTP listens on all interfaces, operators use the same host name as other nodes.
         Some((host, _)) if http.ip().is_unspecified() => format!("{host}:{}", http.port()),
@@ -219,7 +234,9 @@ pub(super) fn local_node_config(
         region: config.region.clone(),
         prefers_leading: config.prefers_leading,
         timings: config.timings,
+        access_control: config.access_control.clone(),
         updates_address,
         first_state,
+        founding_delay: config.founding_delay,
     })
 }

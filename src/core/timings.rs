@@ -100,6 +100,12 @@ impl RaftTimings {
         self.call_timeout().saturating_mul(2)
     }
 
+    /// Time in which the members of a cluster reach a new process at the address of one of them. It covers a connection attempt
+    /// or a TCP retransmission to the dead process, and the next poll.
+    pub const fn founding_delay(self) -> Duration {
+        self.keep_alive_interval()
+    }
+
     /// Time for a quorum to confirm that this node still leads.
     pub const fn read_timeout(self) -> Duration {
         self.call_timeout().saturating_mul(2)
@@ -136,6 +142,7 @@ impl RaftTimings {
             && is_below(self.failover_call_timeout(), self.ping_timeout())
             && is_below(self.ping_timeout(), self.call_timeout())
             && is_below(self.call_timeout(), self.keep_alive_interval())
+            && is_below(self.call_timeout().saturating_add(POLL_INTERVAL), self.founding_delay())
     }
 }
 

@@ -131,8 +131,7 @@ impl ClosureBody<'_> {
             reason: Some(self.reason.to_owned()),
             grace_ms: Some(self.grace_ms),
             revoke: Some(self.revoke),
-            // Fallback for 0.3.0: its nodes refuse the field.
-            force: self.force.then_some(true),
+            force: Some(self.force),
         }
     }
 }
@@ -168,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_copy_of_a_listed_closure_is_its_request() {
-        let plain = json!({"prefix": "a/", "reason": "repair", "grace_ms": 7, "revoke": true});
+        let plain = json!({"prefix": "a/", "reason": "repair", "grace_ms": 7, "revoke": true, "force": false});
         let mut forced = plain.clone();
         forced["force"] = true.into();
         for sent in [plain, forced] {

@@ -83,6 +83,11 @@ pub trait Engine: KeyReader + Send + Sync + 'static {
     /// dirty pages, and the next call would report success.
     fn sync(&self) -> io::Result<()>;
 
+    /// Fails if a file with synced writes was deleted or emptied. The default suits an engine without files.
+    fn check_files(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Runs `work` on a thread of its own with a snapshot. Returns once the snapshot exists.
     fn spawn_with_snapshot(&self, work: SnapshotJob) -> io::Result<()>;
 

@@ -90,6 +90,7 @@ pub const METRICS: &[Metric] = &[
     metric(Sidecar, "sidelock_memory_used_bytes", Gauge, &["use"], "Estimated memory, by what it is used for: `claims`, `connections`, `requests`, `redis` or `caches`"),
     metric(Sidecar, "sidelock_memory_refusals", Counter, &["use"], "Claims, connections and requests that were refused because the memory budget had no room"),
     metric(Core, "sidelock_core_formed", Gauge, &[], "1 if this node belongs to a cluster, else 0"),
+    metric(Core, "sidelock_upgrade_unfinalized", Gauge, &[], "1 if this node supports a newer table version than its cluster uses, until `sidelock cluster finalize`; else 0"),
     metric(Core, "sidelock_raft_term", Gauge, &[], "Current Raft term"),
     metric(Core, "sidelock_raft_leader_known", Gauge, &[], "1 if this node knows the leader, else 0"),
     metric(Core, "sidelock_raft_serving", Gauge, &[], "1 if this node is the leader and serves sidecars, else 0"),

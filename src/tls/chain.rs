@@ -179,7 +179,7 @@ fn end_of(certificate: &X509Certificate<'_>) -> i64 {
     certificate.validity().not_after.timestamp()
 }
 
-fn now() -> UnixTime {
+pub(super) fn now() -> UnixTime {
     let since_1970 = system_time().duration_since(std::time::UNIX_EPOCH);
     UnixTime::since_unix_epoch(since_1970.unwrap_or_default())
 }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt, MaybeDone, maybe_done};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
@@ -15,6 +16,8 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 use tonic::transport::server::Connected;
 
+use super::credentials::Credentials;
+use super::trust::ClientChain;
 use sidelock_platform::connection_limit::{BusySlot, ConnectionSlot};
 
 /// The bytes with which every HTTP/2 client starts.
@@ -30,12 +33,13 @@ pub struct ConnectionInfo {
     pub identity: Option<Arc<str>>,
     /// When the certificate with that identity expires, since 1970.
     pub expires_at: Option<Duration>,
+    /// The certificates that prove that identity.
+    pub chain: Option<Arc<ClientChain>>,
 }
 
 /// `Left` without TLS, `Right` with TLS.
 pub type PlainOrTls = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-#[derive(Debug)]
 pub struct Connection {
     stream: PlainOrTls,
     /// Bytes that were taken from the stream before the server got it.
@@ -43,6 +47,7 @@ pub struct Connection {
     info: ConnectionInfo,
     slot: Arc<ConnectionSlot>,
     preface: Preface,
+    untrusted: Option<MaybeDone<BoxFuture<'static, ()>>>,
 }
 
 impl Connection {
@@ -57,12 +62,26 @@ impl Connection {
             info,
             slot: Arc::clone(slot),
             preface: Preface::NotNeeded,
+            untrusted: None,
         }
     }
 
     /// The server reads these bytes first.
     pub(super) fn with_unread(self, unread: Bytes) -> Self {
         Self { unread, ..self }
+    }
+
+    /// Reads fail once the authority of the client's certificate is no longer trusted.
+    pub(super) fn close_when_untrusted(
+        &mut self,
+        credentials: Credentials,
+        chain: Arc<ClientChain>,
+    ) {
+        let peer = self.info.address;
+        let untrusted = credentials.until_untrusted(chain).map(move |()| {
+            tracing::info!(%peer, "closing a node's connection, whose certificate authority was removed");
+        });
+        self.untrusted = Some(maybe_done(untrusted.boxed()));
     }
 
     pub fn info(&self) -> &ConnectionInfo {
@@ -115,6 +134,13 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if this
+            .untrusted
+            .as_mut()
+            .is_some_and(|it| it.poll_unpin(context).is_ready())
+        {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         let before = buffer.filled().len();
         let read = if this.unread.is_empty() {
             Pin::new(&mut this.stream).poll_read(context, buffer)

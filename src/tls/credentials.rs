@@ -1,5 +1,5 @@
-//! The certificate of this process and the authorities that it trusts, reloaded when their files change. Open connections
-//! keep the old ones.
+//! The certificate of this process and the authorities that it trusts, reloaded when their files change. An open
+//! connection keeps the certificates with which it began.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use super::chain::{Usage, seconds_until};
 use super::identity::since_1970;
 use super::rustls_config::{ClientAuth, PemFiles, TlsError, TlsMaterial};
+use super::trust::{AuthorityId, ClientChain};
 use sidelock_config::watched_file::{WatchedFile, WatchedFileError};
 
 /// Paths of PEM files.
@@ -92,6 +93,27 @@ impl Credentials {
     pub fn has_expired(&self) -> bool {
         let expires_at = self.0.files.current().presented_expires_at;
         expires_at.is_some_and(|time| seconds_until(time) < 0.0)
+    }
+
+    pub fn own_chain(&self) -> Option<Arc<ClientChain>> {
+        self.0.files.current().own_chain.clone()
+    }
+
+    pub fn authority_count(&self) -> usize {
+        self.0.files.current().trusted.len()
+    }
+
+    /// The authority that has signed the chain. `None` unless it is in the file now.
+    pub fn authority_of(&self, chain: &ClientChain) -> Option<Arc<AuthorityId>> {
+        chain.authority_among(&self.0.files.current().trusted)
+    }
+
+    /// Returns when no authority in the file signs the chain.
+    pub(super) async fn until_untrusted(self, chain: Arc<ClientChain>) {
+        let mut changes = self.subscribe();
+        while self.authority_of(&chain).is_some() {
+            changes.changed().await;
+        }
     }
 
     /// The trusted authorities, PEM. Nodes send them to their sidecars.

@@ -142,6 +142,7 @@ impl ConnectionDispatcher {
                     encrypted: false,
                     identity: None,
                     expires_at: None,
+                    chain: None,
                 };
                 let connection = Connection::new(PlainOrTls::Left(socket), info, slot);
                 (destination, connection.with_unread(first_bytes))
@@ -162,7 +163,13 @@ impl ConnectionDispatcher {
                     destination.adopt(stream.get_mut().0)?;
                 }
                 let stream = PlainOrTls::Right(Box::new(stream.into()));
-                (destination, Connection::new(stream, info, slot))
+                let node_chain = info.chain.clone().filter(|_| is_own);
+                let mut connection = Connection::new(stream, info, slot);
+                // A sidecar keeps its connection, so that its holders keep their locks.
+                if let Some(chain) = node_chain {
+                    connection.close_when_untrusted(credentials.clone(), chain);
+                }
+                (destination, connection)
             }
         };
         destination.connections.send(connection).await.ok(); // fails if the server has stopped

@@ -18,5 +18,6 @@ pub mod pem;
 pub mod public_roots;
 mod resolver;
 mod rustls_config;
+pub mod trust;
 
 pub use self::rustls_config::TlsError;

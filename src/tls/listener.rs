@@ -17,6 +17,7 @@ use super::credentials::{CredentialChanges, Credentials};
 use super::identity;
 pub use super::rustls_config::ClientAuth;
 use super::rustls_config::TlsError;
+use super::trust::ClientChain;
 use sidelock_platform::connection_limit::ConnectionSlot;
 
 /// How long the clients of a node have for their handshake.
@@ -148,6 +149,9 @@ pub(super) fn client_info(stream: &TlsStream<TcpStream>, peer: SocketAddr) -> Co
     ConnectionInfo {
         address: peer,
         encrypted: true,
+        chain: certificates
+            .filter(|_| identity.is_some())
+            .map(|it| Arc::new(ClientChain::from_der(it))),
         identity,
         expires_at: expires_at.map(identity::since_1970),
     }

@@ -10,6 +10,7 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{self, ClientConfig, ServerConfig};
 
 use super::chain::{Chain, Usage};
+use super::trust::{ClientChain, TrustedAuthority};
 use super::{identity, pem};
 
 /// Why certificates cannot be used.
@@ -37,6 +38,8 @@ pub(super) struct PemFiles {
 pub(super) struct TlsMaterial {
     certificate_and_key: Option<CertificateAndKey>,
     authorities: Vec<CertificateDer<'static>>,
+    pub(super) trusted: Vec<TrustedAuthority>,
+    pub(super) own_chain: Option<Arc<ClientChain>>,
     /// The identity in our certificate, and when it expires, in seconds since 1970.
     pub(super) identity: Option<(Arc<str>, i64)>,
     /// See [`Chain::expires_at`].
@@ -93,6 +96,13 @@ impl TlsMaterial {
         let material = Self {
             chain_expires_at: chain.and_then(|chain| chain.expires_at()),
             presented_expires_at: chain.and_then(|chain| chain.presented_expires_at()),
+            trusted: authorities
+                .iter()
+                .filter_map(TrustedAuthority::new)
+                .collect(),
+            own_chain: certificate_and_key
+                .as_ref()
+                .map(|(chain, _)| Arc::new(ClientChain::from_der(chain))),
             certificate_and_key,
             authorities,
             identity,

@@ -172,6 +172,28 @@ pub struct MemberBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub tunnels: Option<Vec<TunnelBody>>,
+    /// The ids of the members that were not in its `--peers` when it started; absent if there are none, or if it has no `--peers`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub missing_peers: Option<Vec<u16>>,
+    /// The certificate authorities that the node and its sidecars use. Present only while several are trusted or in use.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub authorities: Option<Vec<AuthorityBody>>,
+}
+
+/// A certificate authority, and who has its certificates.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Authority)]
+pub struct AuthorityBody {
+    /// Its common name.
+    pub name: String,
+    /// The SHA-256 of its certificate, in hexadecimal digits.
+    pub fingerprint: String,
+    /// The number of its users. Sidecars with the same identity and IP address count once.
+    pub user_count: u32,
+    /// The first 20 of them: the node itself, and sidecars by identity and IP address.
+    pub users: Vec<String>,
 }
 
 /// A sidecar that reaches a node only through another one.

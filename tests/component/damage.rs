@@ -205,6 +205,66 @@ fn a_hole_in_synced_records_stops_the_node() {
     assert!(error.to_string().contains("were synced"), "{error}");
 }
 
+#[tokio::test]
+async fn a_deleted_or_emptied_log_is_damage_once_it_has_a_synced_record() {
+    let dir = temporary();
+    drop(open(dir.path()).expect("opens"));
+    let engine = support::open_when_closed(|| RocksDbEngine::open(&dir.path().join("db"))).unwrap();
+    engine.sync().unwrap();
+    records(&engine, dir.path(), &[false]);
+    let copy = crashed(dir.path());
+    truncate(&wal(copy.path()), 0);
+    open(copy.path()).expect("a power failure can empty a file that was never synced");
+
+    let end = records(&engine, dir.path(), &[true])[1];
+    for loss in [
+        "deleted",
+        "emptied",
+        "zeroed",
+        "deleted under an earlier release",
+    ] {
+        let copy = crashed(dir.path());
+        let file = wal(copy.path());
+        match loss {
+            "emptied" => truncate(&file, 0),
+            "zeroed" => overwrite(&file, 0, |bytes| bytes.fill(0), end as usize),
+            "deleted" => fs::remove_file(file).unwrap(),
+            _ => {
+                for file in fs::read_dir(copy.path().join("db")).unwrap() {
+                    let path = file.unwrap().path();
+                    if path.ends_with("SYNCED-WAL")
+                        || path.extension().is_some_and(|it| it == "log")
+                    {
+                        fs::remove_file(path).unwrap();
+                    }
+                }
+            }
+        }
+        for _start in 0..2 {
+            assert!(
+                refused(copy.path()).await.contains("deleted or emptied"),
+                "{loss}"
+            );
+        }
+    }
+    // A power failure can lose the marker's content, or its last change.
+    for marker in ["", "\0\0\0", "1"] {
+        let copy = crashed(dir.path());
+        fs::write(copy.path().join("db/SYNCED-WAL"), marker).unwrap();
+        open(copy.path()).expect("the log is whole");
+    }
+}
+
+#[test]
+fn no_write_to_a_deleted_log_succeeds() {
+    let dir = temporary();
+    let engine = RocksDbEngine::open(&dir.path().join("db")).expect("opens");
+    records(&engine, dir.path(), &[true]);
+    fs::remove_file(wal(dir.path())).unwrap();
+    let error = engine.write(&WriteBatch::default()).unwrap_err();
+    assert!(error.to_string().contains("deleted or emptied"), "{error}");
+}
+
 #[test]
 fn zeros_after_the_last_record_are_cut() {
     let dir = temporary();

@@ -70,8 +70,7 @@ pub async fn close(args: CloseArgs) -> CommandResult {
         reason: Some(args.reason),
         grace_ms: Some(millis_u32(args.grace)),
         revoke: Some(args.revoke),
-        // Fallback for 0.3.0: its nodes refuse the field.
-        force: args.force.then_some(true),
+        force: Some(args.force),
     };
     let close = async |node: Client| Ok(node.post("/v1/closures", &body).await?);
     targets.covered.change_all(close).await?;

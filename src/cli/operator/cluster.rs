@@ -1,7 +1,7 @@
 //! `sidelock cluster`: shows and changes the nodes of the cluster. Only the leader makes changes. Other nodes redirect the
 //! request to it, and the client follows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ enum Command {
     Status,
     /// Show how much of the lock table's quota is in use, and by whom
     Usage,
-    /// Add a new node as a learner. Start the node with --join first
+    /// Add a new node as a learner. First give all nodes the new --peers, and start the node
     Add {
         /// Node id, 1 to 65535
         #[arg(value_parser = clap::value_parser!(u16).range(1..))]
@@ -194,10 +194,51 @@ fn print_table(status: &ClusterStatusBody) -> CommandResult {
     let change = status.unfinished_change.iter();
     let change = change.map(|it| format!("unfinished change: {it}"));
     let settings = differences.chain(obstacles).chain(rule_errors);
-    for line in change.chain(settings).chain(tunnels) {
+    for line in change
+        .chain(settings)
+        .chain(describe_outdated_peers(members))
+        .chain(describe_authorities(members))
+        .chain(tunnels)
+    {
         print::line(&print::sanitize(&line))?;
     }
     Ok(exit::OK)
+}
+
+fn describe_outdated_peers(members: &[MemberBody]) -> impl Iterator<Item = String> {
+    // During a replacement, a node has two members. The later one stays.
+    let peers = members
+        .iter()
+        .map(|it| (it.node, format!("{}={}", it.node, it.grpc)));
+    let peers = Vec::from_iter(BTreeMap::from_iter(peers).into_values()).join(",");
+    let outdated = members.iter().filter(|it| it.missing_peers.is_some());
+    outdated.map(move |MemberBody { node, .. }| {
+        format!("node {node} was started with an outdated --peers, and could form a second cluster if it loses its disk: its next start needs --peers {peers}")
+    })
+}
+
+/// For example `CA Example (0123456789abcdef) is used by: cart at 10.0.0.7, node 1`.
+fn describe_authorities(members: &[MemberBody]) -> impl Iterator<Item = String> {
+    let mut authorities: BTreeMap<(&str, &str), (BTreeSet<&str>, bool)> = BTreeMap::new();
+    for authority in members
+        .iter()
+        .flat_map(|it| it.authorities.iter().flatten())
+    {
+        let (users, has_more) = authorities
+            .entry((&authority.name, &authority.fingerprint))
+            .or_default();
+        users.extend(authority.users.iter().map(String::as_str));
+        *has_more |= authority.user_count as usize > authority.users.len();
+    }
+    authorities
+        .into_iter()
+        .map(|((name, fingerprint), (users, has_more))| {
+            let users = Vec::from_iter(users.into_iter().chain(has_more.then_some("and more")));
+            format!(
+                "CA {name} ({fingerprint:.16}) is used by: {}",
+                users.join(", ")
+            )
+        })
 }
 
 /// For example `sidecar "shop-1" reaches node 1 only through node 2`. Without the quotes, a sidecar could pass for a row.

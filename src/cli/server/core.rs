@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 
-use super::dev_process;
+use super::dev_process::{self, THROWAWAY_VARIABLE};
 use super::shutdown::ShutdownSignals;
 use crate::cli::exit;
 use crate::cli::exit::{CommandResult, Failure};
@@ -45,9 +45,9 @@ const SENT_BACKUP_FILE: &str = "restore.backup";
 
 /// Run a node of the cluster that stores the locks
 ///
-/// To create a cluster, start all nodes with empty data directories and the same `--peers`. To add a node to a cluster, start
-/// it with `--join`, then run `sidelock cluster add`. A node that already has data continues where it stopped, and uses
-/// `--peers` only to find its own address.
+/// Give every node all nodes in `--peers`. To create a cluster, start all of them with empty data directories. An empty node
+/// that finds an existing cluster waits for `sidelock cluster add` or `replace`. A node that already has data continues where it
+/// stopped, and uses `--peers` only to find its own address.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of this node in the cluster, 1 to 65535. `auto` takes it from the host name: core-0 is node 1
@@ -64,7 +64,8 @@ pub struct Args {
     #[arg(long, value_name = "ADDR", env = "SIDELOCK_HTTP", default_value = "127.0.0.1:5627",
           value_parser = address::parse_socket_address)]
     http: SocketAddr,
-    /// All nodes of a new cluster, including this one
+    /// All nodes of the cluster, including this one. Keep the list up to date: it stops a node that has lost its disk from
+    /// forming a second cluster
     #[arg(long, value_name = "N=HOST:PORT,...", env = "SIDELOCK_PEERS",
           value_parser = address::parse_peers)]
     peers: Vec<List<(u16, String)>>,
@@ -206,6 +207,10 @@ pub async fn run(args: Args) -> CommandResult {
         fleet_name: args.fleet_name,
         prefers_leading: args.prefer_leader,
         single_node: false,
+        founding_delay: match std::env::var_os(THROWAWAY_VARIABLE) {
+            Some(_) => Duration::ZERO,
+            None => timings.founding_delay(),
+        },
         // Sidecars and access rules decide who may break locks.
         breaks_allowed: true,
         access_control: access,
@@ -325,6 +330,7 @@ pub(super) fn start_failure(error: StartError) -> Failure {
     match error {
         StartError::NoPeers { .. }
         | StartError::Peers(_)
+        | StartError::UnspecifiedAddress { .. }
         | StartError::WrongNodeId { .. }
         | StartError::Plaintext { .. } => Failure::usage(error),
         StartError::Storage(_)

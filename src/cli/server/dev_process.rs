@@ -17,6 +17,8 @@ use crate::ui::TraceUrl;
 
 /// The process id of the parent, in the environment of a child.
 const PARENT_VARIABLE: &str = "SIDELOCK_DEV_PARENT";
+/// Makes a node skip its founding delay. Only for `sidelock dev` and tests, whose clusters have no predecessor.
+pub const THROWAWAY_VARIABLE: &str = "SIDELOCK_THROWAWAY_CLUSTER";
 
 /// A command that runs this program. The caller adds the arguments. The options of the parent's environment do not apply
 /// to it.
@@ -36,6 +38,7 @@ pub fn command(log_options: LogOptions) -> io::Result<Command> {
     }
     command
         .env(PARENT_VARIABLE, getpid().to_string())
+        .env(THROWAWAY_VARIABLE, "1")
         // For `end_with_parent`.
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

@@ -1,5 +1,7 @@
 //! The state of the cluster for `GET /v1/cluster`: its members, the leader, and the progress of each node.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
 
@@ -9,11 +11,13 @@ use crate::raft::group::RaftGroup;
 use crate::raft::status::{LogProgress, MemberStatus};
 use crate::raft_types::split_raft_id;
 use crate::settings::setting::Setting;
+use sidelock_config::address::parse_peer;
 use sidelock_table::state::usage::UsageView;
 use sidelock_views::cluster::{
-    ApplicantBody, ClusterStatusBody, IdentityUsageBody, MemberBody, TableUsageBody, TunnelBody,
+    ApplicantBody, AuthorityBody, ClusterStatusBody, IdentityUsageBody, MemberBody, TableUsageBody,
+    TunnelBody,
 };
-use sidelock_wire::v1::{CarriedTunnel, IdentifyReply};
+use sidelock_wire::v1::{AuthorityUse, CarriedTunnel, IdentifyReply};
 
 /// A node that has not applied more committed entries than this is not ready.
 pub const READY_LAG_MAX: u64 = 1_000;
@@ -67,9 +71,10 @@ async fn add_group(body: &mut ClusterStatusBody, local_node: &LocalNode, group: 
             .is_some_and(|it| it.table_version > table_version)
     };
     let finalize_due = !reports.is_empty() && reports.iter().all(can_finalize);
-    let members = members.iter().zip(&reports);
     body.members = members
-        .map(|(node, report)| member_body(node, report.as_ref(), committed, leader_id))
+        .iter()
+        .zip(&reports)
+        .map(|(node, report)| member_body(node, report.as_ref(), &members, committed, leader_id))
         .collect();
     // A request is remembered for some seconds after the node was admitted.
     let is_member = |disk: &str| body.members.iter().any(|it| it.disk == disk);
@@ -130,6 +135,7 @@ fn different_settings(reports: &[Option<IdentifyReply>]) -> Vec<String> {
 fn member_body(
     node: &MemberStatus,
     report: Option<&IdentifyReply>,
+    members: &[MemberStatus],
     committed: u64,
     leader_id: Option<u64>,
 ) -> MemberBody {
@@ -165,6 +171,28 @@ fn member_body(
         rules_error: report
             .map(|it| it.rules_error.clone())
             .filter(|error| !error.is_empty()),
+        missing_peers: report.and_then(|it| missing_peers(&it.peers, members)),
+        authorities: report
+            .filter(|it| !it.authorities.is_empty())
+            .map(|it| it.authorities.iter().map(authority_body).collect()),
+    }
+}
+
+/// A node without `--peers` never forms a cluster, so it lacks none.
+fn missing_peers(peers: &[String], members: &[MemberStatus]) -> Option<Vec<u16>> {
+    let mut missing: BTreeSet<u16> = members.iter().map(|it| it.member.node_id).collect();
+    for (node_id, _) in peers.iter().filter_map(|peer| parse_peer(peer).ok()) {
+        missing.remove(&node_id);
+    }
+    (!peers.is_empty() && !missing.is_empty()).then(|| Vec::from_iter(missing))
+}
+
+fn authority_body(authority: &AuthorityUse) -> AuthorityBody {
+    AuthorityBody {
+        name: authority.name.clone(),
+        fingerprint: authority.fingerprint.clone(),
+        user_count: authority.user_count,
+        users: authority.users.clone(),
     }
 }
 

@@ -17,6 +17,7 @@ use crate::tunnels::registry::TunnelRegistry;
 use sidelock_platform::clock::{BootClock, Clock, RawClock};
 use sidelock_platform::memory_limit::LimitFiles;
 use sidelock_platform::os::{OperatingSystem as _, Os};
+use sidelock_table::version;
 use sidelock_telemetry::metrics::core_metrics::{CoreMetrics, CoreStats};
 use sidelock_telemetry::metrics::registry::Registry;
 use sidelock_tls::credentials::Credentials;
@@ -121,6 +122,7 @@ impl MetricsCollector {
                 "sidelock_raft_leader_known",
                 "sidelock_raft_serving",
                 "sidelock_raft_voters",
+                "sidelock_upgrade_unfinalized",
             ];
             stats.gauges.extend(names.map(|name| (name, 0.0)));
         }
@@ -174,11 +176,12 @@ fn collect_group(group: &RaftGroup, progress: LogProgress, stats: &mut CoreStats
 
 fn collect_table(table: &ReplicatedTable, stats: &mut CoreStats) {
     let telemetry = table.telemetry();
-    let (sizes, usage, oldest) = table.group().applied_table().read(|table, _| {
+    let (sizes, usage, oldest, table_version) = table.group().applied_table().read(|table, _| {
         (
             table.sizes(),
             table.usage(1),
             telemetry.oldest_recall_age(table),
+            table.counters().table_version,
         )
     });
     let largest = usage.identities.first().map_or(0, |(_, own)| own.bytes);
@@ -199,6 +202,10 @@ fn collect_table(table: &ReplicatedTable, stats: &mut CoreStats) {
     stats.claims_queued = sizes.waiting as u64;
     stats.claims_granted = (sizes.claims - sizes.waiting) as u64;
     stats.gauges.extend([
+        (
+            "sidelock_upgrade_unfinalized",
+            f64::from(table_version < version::NEWEST),
+        ),
         ("sidelock_locks", to_gauge(sizes.locks as u64)),
         (
             "sidelock_core_delegations",

@@ -8,6 +8,8 @@ use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
+use super::authority_users::{AuthorityUsers, CertificateUser};
+use super::certificate_watch::CertificateWatch;
 use super::credential::Proof;
 use super::issuer_keys::IssuerKeys;
 use super::jwt::{JwtIssuer, JwtVerifier, VerifiedToken};
@@ -25,7 +27,7 @@ use sidelock_tls::chain::Usage;
 use sidelock_tls::connection::ConnectionInfo;
 use sidelock_tls::credentials::Credentials;
 use sidelock_tls::listener::ClientAuth;
-use sidelock_wire::SESSION_KEY_HEADER;
+use sidelock_wire::{SESSION_KEY_HEADER, v1};
 
 /// Without credentials, everybody may do everything; the node then listens only on its own machine.
 #[derive(Debug, Clone, Default)]
@@ -38,6 +40,7 @@ pub struct AccessControl {
     /// Whether a missing `jwt_verifier` is on purpose, even if other nodes have one.
     pub allows_no_tokens: bool,
     pub reconnect_passes: ReconnectPasses,
+    pub authority_users: AuthorityUsers,
     /// Shared by all clones.
     pub refused_tokens: Arc<AtomicU64>,
 }
@@ -49,6 +52,7 @@ pub(crate) struct Admission {
     pub(crate) is_returning: bool,
     /// `None` without TLS.
     pub(super) proof: Option<Proof>,
+    pub(super) certificate: Option<CertificateWatch>,
     /// Whether the sidecar reports new credentials on its stream.
     pub(super) sends_updates: bool,
 }
@@ -111,7 +115,25 @@ impl AccessControl {
 
     /// The rights of a connection, by its certificate.
     pub(crate) fn rights(&self, caller: Option<&ConnectionInfo>) -> Rights {
-        self.identity_rights(caller.and_then(|caller| caller.identity.clone()))
+        let rights = self.identity_rights(caller.and_then(|caller| caller.identity.clone()));
+        if let Some(credentials) = &self.credentials
+            && let Some(chain) = caller.and_then(|it| it.chain.as_ref())
+        {
+            rights.set_lapsed(credentials.authority_of(chain).is_none());
+        }
+        rights
+    }
+
+    /// The authorities of this node and its sidecars. Empty unless several are trusted or in use.
+    pub(crate) fn authorities_in_use(&self, node_id: u16) -> Vec<v1::AuthorityUse> {
+        let Some(credentials) = &self.credentials else {
+            return Vec::new();
+        };
+        let own = credentials
+            .own_chain()
+            .and_then(|it| credentials.authority_of(&it));
+        let _listed = own.map(|it| self.authority_users.add(it, CertificateUser::Node(node_id)));
+        self.authority_users.report(credentials.authority_count())
     }
 
     /// Identifies a sidecar by its certificate, or else by its token. `has_session` says whether an identity has a live session
@@ -130,6 +152,8 @@ impl AccessControl {
                 is_returning: rights.identity().map(AsRef::as_ref).is_some_and(resumes),
                 rights,
                 proof: caller.and_then(|it| it.expires_at).map(Proof::Certificate),
+                certificate: caller
+                    .and_then(|it| CertificateWatch::new(self.credentials.clone()?, it)),
                 sends_updates: session_key.is_some(),
             });
         }
@@ -143,6 +167,7 @@ impl AccessControl {
             rights: self.identity_rights(Some(Arc::clone(&token.subject))),
             is_returning,
             proof: Some(Proof::Token(Box::new(token))),
+            certificate: None,
             sends_updates: session_key.is_some(),
         })
     }

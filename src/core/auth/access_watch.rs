@@ -1,4 +1,5 @@
-//! Keeps the rights of an open stream current: follows the access rules, the issuer's keys, and the sidecar's credential.
+//! Keeps the rights of an open stream current: follows the access rules, the issuer's keys, the trusted authorities, and
+//! the sidecar's credential.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::{Sleep, sleep};
 
 use super::access::{AccessControl, Admission, Rights, TokenKeys};
+use super::certificate_watch::CertificateWatch;
 use super::credential::{Moment, Standing, StreamCredential};
 use sidelock_platform::clock::{BootClock, Clock, unix_nanos};
 use sidelock_wire::v1::CredentialUpdate;
@@ -26,12 +28,14 @@ pub(crate) enum AccessChange {
 enum ChangedSource {
     Rules,
     Keys,
+    Authorities,
 }
 
 pub struct AccessWatch {
     control: AccessControl,
     rights: Rights,
     credential: StreamCredential,
+    certificate: Option<CertificateWatch>,
     standing: Standing,
     changes: BoxStream<'static, ChangedSource>,
     next_review: Pin<Box<Sleep>>,
@@ -51,7 +55,19 @@ impl AccessWatch {
             TokenKeys::Issuer(keys) => changes_of(keys.subscribe()),
         });
         let keys = keys.map(|it| it.map(|()| ChangedSource::Keys).boxed());
-        let changes = stream::select_all(rules.chain(keys)).chain(stream::pending());
+        let credentials = control
+            .credentials
+            .iter()
+            .filter(|_| admission.certificate.is_some());
+        let authorities = credentials.map(|it| {
+            stream::unfold(it.subscribe(), |mut files| async move {
+                files.changed().await;
+                Some((ChangedSource::Authorities, files))
+            })
+            .boxed()
+        });
+        let changes =
+            stream::select_all(rules.chain(keys).chain(authorities)).chain(stream::pending());
         let keys = control.jwt_verifier.as_ref().and_then(TokenKeys::current);
         let mut watch = Self {
             control: control.clone(),
@@ -62,6 +78,7 @@ impl AccessWatch {
                 now(),
                 keys.as_deref(),
             ),
+            certificate: admission.certificate,
             standing: Standing::Valid,
             changes: changes.boxed(),
             next_review: Box::pin(sleep(Duration::ZERO)),
@@ -80,6 +97,9 @@ impl AccessWatch {
 
     /// Takes effect in [`Self::next_change`].
     pub(crate) fn offer(&mut self, update: CredentialUpdate) {
+        if let Some(certificate) = &mut self.certificate {
+            certificate.offer(&update.certificate_chain);
+        }
         self.credential.offer(update);
         self.next_review = Box::pin(sleep(Duration::ZERO));
     }
@@ -122,6 +142,10 @@ impl AccessWatch {
     fn review(&mut self) {
         let (now, source) = (now(), self.control.jwt_verifier.as_ref());
         let keys = source.and_then(TokenKeys::current);
+        if let Some(certificate) = &mut self.certificate {
+            self.credential
+                .set_trust(certificate.review(&self.control.authority_users));
+        }
         self.standing = self.credential.review(now, keys.as_deref());
         self.rights.set_lapsed(self.standing != Standing::Valid);
         if let Some(token) = self.credential.offered_token() {

@@ -1,8 +1,8 @@
 //! Decides whether the token or certificate with which a stream was opened still counts.
 //!
-//! A credential that has expired, or whose key was withdrawn, *lapses*: its stream stays open, so that holders keep their
-//! locks, but has no other rights. The expiry is converted to the boot clock, so a jump of the wall clock leaves open streams
-//! alone.
+//! A credential that has expired, or whose key or authority was withdrawn, *lapses*: its stream stays open, so that holders
+//! keep their locks, but has no other rights. The expiry is converted to the boot clock, so a jump of the wall clock leaves
+//! open streams alone.
 
 use std::time::Duration;
 
@@ -50,8 +50,27 @@ pub(super) enum Standing {
     NeedsReconnect,
 }
 
+/// The default also applies to a stream with a token.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct CertificateTrust {
+    pub(super) is_authority_removed: bool,
+    pub(super) next: NextCertificate,
+}
+
+/// The certificate that the sidecar would present on a new connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum NextCertificate {
+    /// Sidecars before 0.6.0 report only its expiry.
+    #[default]
+    Unknown,
+    Untrusted,
+    SameAuthority,
+    OtherAuthority,
+}
+
 pub(super) struct StreamCredential {
     proof: Proof,
+    trust: CertificateTrust,
     deadline: Instant,
     /// When a sidecar that sends no updates is asked to reconnect, if its credential is not valid. `None` if it sends them.
     reconnect_from: Option<Instant>,
@@ -73,6 +92,7 @@ impl StreamCredential {
         let mut credential = Self {
             deadline: proof.deadline(now),
             proof,
+            trust: CertificateTrust::default(),
             reconnect_from: None,
             offered_token: None,
             replacement_until: Duration::ZERO,
@@ -109,6 +129,11 @@ impl StreamCredential {
         }
     }
 
+    /// Takes effect with the next review.
+    pub(super) fn set_trust(&mut self, trust: CertificateTrust) {
+        self.trust = trust;
+    }
+
     pub(super) fn review(&mut self, now: Moment, keys: Option<&JwtVerifier>) -> Standing {
         if let Some(keys) = keys {
             self.adopt_offered_token(now, keys);
@@ -117,12 +142,16 @@ impl StreamCredential {
             // The wall clock may have been wrong.
             self.deadline = self.proof.deadline(now);
         }
+        // Sidecars change over one by one, and so before the old authority is removed.
+        if self.trust.next == NextCertificate::OtherAuthority && self.has_replacement(now) {
+            return Standing::NeedsReconnect;
+        }
         let Some(reason) = self.lapse(now, keys) else {
             return Standing::Valid;
         };
         let may_have_better = match self.reconnect_from {
             Some(from) => from <= now.boot,
-            None => self.replacement_until > now.wall,
+            None => self.has_replacement(now),
         };
         match may_have_better {
             true => Standing::NeedsReconnect,
@@ -138,10 +167,24 @@ impl StreamCredential {
         }
     }
 
+    /// A reconnect that fails would cost the sidecar's holders their locks.
+    fn has_replacement(&self, now: Moment) -> bool {
+        let is_useless = match (self.trust.next, &self.proof) {
+            (NextCertificate::Unknown, Proof::Certificate(until)) => {
+                *until == self.replacement_until
+            }
+            (next, _) => next == NextCertificate::Untrusted,
+        };
+        !is_useless && self.replacement_until > now.wall
+    }
+
     fn lapse(&self, now: Moment, keys: Option<&JwtVerifier>) -> Option<&'static str> {
         match &self.proof {
             Proof::Token(token) if keys.is_some_and(|keys| !keys.has_key_of(token)) => {
                 Some("the issuer has withdrawn the key of the sidecar's token")
+            }
+            _ if self.trust.is_authority_removed => {
+                Some("the CA of the sidecar's certificate is no longer trusted")
             }
             _ if now.boot < self.deadline => None,
             Proof::Token(_) => Some("the sidecar's token has expired"),
@@ -199,12 +242,36 @@ mod tests {
         credential.offer(CredentialUpdate {
             token: String::new(),
             certificate_expires_at: 2_000,
+            certificate_chain: Vec::new(),
         });
         assert_eq!(credential.review(at(99, 1_099), None), Standing::Valid);
         assert_eq!(
             credential.review(at(100, 1_100), None),
             Standing::NeedsReconnect
         );
+    }
+
+    #[test]
+    fn after_its_authority_is_removed_a_sidecar_reconnects_only_with_another_certificate() {
+        for (next, certificate_expires_at, reconnects) in [
+            (NextCertificate::Unknown, 1_100, false),
+            (NextCertificate::Unknown, 2_000, true),
+            (NextCertificate::Untrusted, 2_000, false),
+            (NextCertificate::OtherAuthority, 1_100, true),
+        ] {
+            let mut credential = certificate(true, at(0, 1_000));
+            credential.offer(CredentialUpdate {
+                certificate_expires_at,
+                ..CredentialUpdate::default()
+            });
+            credential.set_trust(CertificateTrust {
+                is_authority_removed: true,
+                next,
+            });
+            let standing = credential.review(at(1, 1_001), None);
+            assert_ne!(standing, Standing::Valid);
+            assert_eq!(standing == Standing::NeedsReconnect, reconnects, "{next:?}");
+        }
     }
 
     #[test]
@@ -235,6 +302,7 @@ mod tests {
         credential.offer(CredentialUpdate {
             token: new.clone(),
             certificate_expires_at: 0,
+            certificate_chain: Vec::new(),
         });
         assert_eq!(credential.review(now, Some(old_keys)), Standing::Valid);
         assert_eq!(credential.review(now, Some(new_keys)), Standing::Valid);

@@ -2,6 +2,8 @@
 
 pub mod access;
 pub mod access_watch;
+mod authority_users;
+mod certificate_watch;
 mod credential;
 pub mod issuer_keys;
 pub mod jwt;

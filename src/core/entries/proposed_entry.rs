@@ -52,7 +52,6 @@ pub struct ProposedEntry {
     receivers: Vec<ReplyTo>,
     /// Recorded only if one of the operations is traced.
     pub span: Arc<SpanHandle>,
-    pub unix_ms: u64,
     pub started: Instant,
 
     command_count: usize,
@@ -73,7 +72,6 @@ impl ProposedEntry {
             command_count: contents.commands.len(),
             commands: contents.commands,
             receivers: contents.receivers,
-            unix_ms: telemetry.unix_ms(),
             started,
         }
     }

@@ -240,9 +240,7 @@ impl Proposer {
     ) {
         let (dispatcher, telemetry) = (&self.0.dispatcher, &self.0.telemetry);
         let commands = std::mem::take(&mut entry.commands);
-        let result = group
-            .propose_traced(commands, entry.unix_ms, &entry.span)
-            .await;
+        let result = group.propose_traced(commands, &entry.span).await;
         let now = telemetry.now();
         let (count, took) = (entry.request_count(), now.since(entry.started));
         self.lock().proposals.record_write_time(took);

@@ -26,7 +26,10 @@ pub async fn add(
             "node {node_id} is in the cluster with another disk: use `cluster replace {node_id}`"
         ))),
         (Some(_), None) => Ok(()),
-        (None, None) => Err(no_join_request(node_id, "start it with --join")),
+        (None, None) => Err(no_join_request(
+            node_id,
+            "start it with an empty data directory, and with all nodes in --peers",
+        )),
         (None, Some(new)) => admit(node, manager, &turn, new).await,
     }
 }

@@ -220,9 +220,16 @@ async fn request_join(node: &LocalNode) -> Option<String> {
         .peers
         .iter()
         .filter(|peer| peer.node_id != config.node_id);
+    let callers = node.unlisted_callers();
     let addresses = peers
         .map(|peer| peer.address.as_str())
-        .chain(config.join_address.as_deref());
+        .chain(config.join_address.as_deref())
+        .chain(
+            callers
+                .values()
+                .map(String::as_str)
+                .filter(|it| !it.is_empty()),
+        );
     let mut same_id_address = None;
     for address in addresses {
         match node.peer_client().announce(address, &own).await {

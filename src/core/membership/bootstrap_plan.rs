@@ -31,6 +31,10 @@ pub struct NodeInfo {
     pub http_address: String,
     /// Identifies the backup and the token floor with which the node was told to form a cluster; empty if there are none.
     pub backup_checksum: String,
+    /// Whether the disk is empty, and a former cluster has had too little time to call the node.
+    pub is_in_founding_delay: bool,
+    /// A node outside of `peers` that has called this empty one as a member of its cluster.
+    pub unlisted_caller: Option<u16>,
 }
 
 /// The next step of a new node. Each text is a reason for operators.
@@ -66,8 +70,13 @@ pub fn plan_bootstrap(
     if let Some(answer) = answers.values().find(|answer| answer.is_formed) {
         return BootstrapPlan::Join(format!("node {} is in an existing cluster", answer.node_id));
     }
-    let mut nodes = [own].into_iter().chain(answers.values());
-    if let Some(node) = nodes.find(|node| node.backup_checksum == AWAITED_CHECKSUM) {
+    let nodes = || [own].into_iter().chain(answers.values());
+    if let Some((called, caller)) = nodes().find_map(|it| Some((it.node_id, it.unlisted_caller?))) {
+        return BootstrapPlan::Join(format!(
+            "node {called} has lost its data: node {caller}, which --peers lacks, calls it as a member of an existing cluster (to form a new cluster, stop all nodes of that one, then restart node {called})"
+        ));
+    }
+    if let Some(node) = nodes().find(|node| node.backup_checksum == AWAITED_CHECKSUM) {
         return BootstrapPlan::Wait(format!(
             "node {} has --await-restore, and was not sent a backup yet",
             node.node_id
@@ -102,6 +111,9 @@ pub fn plan_bootstrap(
             "the disk of node {} belongs to another cluster",
             answer.node_id
         )),
+        None if nodes().any(|it| it.is_in_founding_delay) => {
+            BootstrapPlan::Wait("checking that no existing cluster calls these nodes".to_owned())
+        }
         None if own_peer.is_some() => BootstrapPlan::Form {
             cluster_id,
             members,
@@ -235,6 +247,8 @@ mod tests {
             peers: peers(),
             http_address: format!("n{node_id}:5627"),
             backup_checksum: String::new(),
+            is_in_founding_delay: false,
+            unlisted_caller: None,
         }
     }
 
@@ -259,6 +273,25 @@ mod tests {
         assert!(matches!(&plans[0], BootstrapPlan::Form { members, .. } if members.len() == 3));
         assert_eq!(plans[0], plans[1]);
         assert_eq!(plans[0], plans[2]);
+    }
+
+    #[test]
+    fn no_cluster_forms_while_any_peer_may_belong_to_another_one() {
+        for node_id in 1..=3 {
+            let mut answers = node_infos();
+            answers.get_mut(&node_id).unwrap().is_in_founding_delay = true;
+            let plan = plan_bootstrap(&answers[&1], &peers(), &answers);
+            assert!(matches!(plan, BootstrapPlan::Wait(_)), "{plan:?}");
+            answers.insert(
+                node_id,
+                NodeInfo {
+                    unlisted_caller: Some(4),
+                    ..new_node(node_id)
+                },
+            );
+            let plan = plan_bootstrap(&answers[&1], &peers(), &answers);
+            assert!(matches!(plan, BootstrapPlan::Join(_)), "{plan:?}");
+        }
     }
 
     #[test]

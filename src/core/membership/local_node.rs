@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -11,7 +12,9 @@ use super::bootstrap_plan::{ConfiguredPeer, NodeInfo};
 use super::change::MembershipManager;
 use super::join_requests::JoinRequests;
 use super::peer_client::PeerClient;
+use crate::auth::access::AccessControl;
 use crate::backup::first_state::FirstState;
+use crate::raft::former_members::FormerMembers;
 use crate::raft::group::{CurrentGroup, RaftGroup};
 use crate::raft::history::ROLLBACK_ADVICE;
 use crate::raft::peer_addresses::PeerAddresses;
@@ -23,7 +26,7 @@ use crate::storage::disk_identity::{ClusterBinding, Departure, DiskIdentity};
 use crate::storage::state_machine::InitialState;
 use crate::timings::RaftTimings;
 use crate::tunnels::registry::TunnelRegistry;
-use sidelock_platform::clock::SharedClock;
+use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::version;
 use sidelock_wire::v1;
 
@@ -40,10 +43,13 @@ pub struct LocalNodeConfig {
     pub region: String,
     pub prefers_leading: bool,
     pub timings: RaftTimings,
+    pub access_control: AccessControl,
     /// Whether the membership has to take over these addresses if it has others.
     pub updates_address: bool,
     /// The state with which `peers` form their cluster.
     pub first_state: FirstState,
+    /// See [`crate::node::Config::founding_delay`].
+    pub founding_delay: Duration,
 }
 
 /// Clones share the node.
@@ -63,6 +69,8 @@ struct LocalNodeInner {
     address_exchange: AddressExchange,
     tunnels: TunnelRegistry,
     join_requests: JoinRequests,
+    former_members: FormerMembers,
+    founding_delay_end: Instant,
     inactive_reason: Mutex<Option<String>>,
     /// Held while the disk is bound to a cluster.
     binding_lock: tokio::sync::Mutex<()>,
@@ -81,6 +89,8 @@ impl LocalNode {
         clock: SharedClock,
     ) -> Self {
         Self(Arc::new(LocalNodeInner {
+            former_members: FormerMembers::new(config.node_id),
+            founding_delay_end: clock.now() + config.founding_delay,
             config,
             storage,
             settings,
@@ -132,6 +142,17 @@ impl LocalNode {
         &self.0.tunnels
     }
 
+    pub fn former_members(&self) -> &FormerMembers {
+        &self.0.former_members
+    }
+
+    /// The former members that `--peers` lacks. The others must answer anyway before a cluster forms.
+    pub(super) fn unlisted_callers(&self) -> BTreeMap<u16, String> {
+        let mut callers = self.0.former_members.addresses();
+        callers.retain(|id, _| self.0.config.peers.iter().all(|it| it.node_id != *id));
+        callers
+    }
+
     /// Whether this node belongs to no cluster, and forms none until it is sent a backup.
     pub fn awaits_backup(&self) -> bool {
         self.0.config.first_state.is_awaited() && self.0.storage.identity().cluster_id.is_none()
@@ -164,6 +185,7 @@ impl LocalNode {
     pub(super) fn node_info(&self) -> NodeInfo {
         let identity = self.0.storage.identity();
         let has_voters = |group: RaftGroup| group.raft().voter_ids().next().is_some();
+        let is_empty = identity.cluster_id.is_none();
         NodeInfo {
             node_id: self.0.config.node_id,
             disk_id: identity.disk_id,
@@ -173,6 +195,12 @@ impl LocalNode {
             peers: self.0.config.peers.clone(),
             http_address: self.0.config.http_address.clone(),
             backup_checksum: self.0.config.first_state.checksum().to_owned(),
+            is_in_founding_delay: is_empty && self.0.clock.now() < self.0.founding_delay_end,
+            unlisted_caller: self
+                .unlisted_callers()
+                .into_keys()
+                .next()
+                .filter(|_| is_empty),
         }
     }
 
@@ -210,10 +238,18 @@ impl LocalNode {
             cannot_lead: obstacle.unwrap_or_default(),
             rules_error: self.0.settings.rules_error().unwrap_or_default(),
             socket_addresses: self.0.address_exchange.report(),
+            is_in_founding_delay: info.is_in_founding_delay,
+            unlisted_caller: info.unlisted_caller.map_or(0, u32::from),
+            authorities: self
+                .0
+                .config
+                .access_control
+                .authorities_in_use(info.node_id),
         }
     }
 
-    /// What a member reports about itself, which may be this node. `None` if the member does not answer.
+    /// What a member reports about itself, which may be this node. `None` if the member does not answer. Another
+    /// disk at its address can have the same Raft id, in another cluster.
     pub async fn identify_member(&self, member: &MemberStatus) -> Option<v1::IdentifyReply> {
         let own = self.identify();
         if own.raft_id == member.raft_id {
@@ -222,7 +258,11 @@ impl LocalNode {
         let moved = self.0.peer_addresses.get(member.raft_id);
         let address = moved.as_deref().unwrap_or(&member.member.grpc_address);
         let reply = self.0.peer_client.identify(address).await.ok();
-        reply.filter(|reply| reply.raft_id == member.raft_id)
+        reply.filter(|reply| {
+            reply.raft_id == member.raft_id
+                && reply.cluster_id == own.cluster_id
+                && reply.disk_id == member.member.disk_id.0.to_be_bytes()
+        })
     }
 
     /// This node as a member of its cluster. The incarnation is 0 before the node belongs to one.

@@ -193,6 +193,10 @@ fn node_info_from_reply(reply: &v1::IdentifyReply) -> Option<NodeInfo> {
         peers,
         http_address: reply.http_address.clone(),
         backup_checksum: reply.backup_checksum.clone(),
+        is_in_founding_delay: reply.is_in_founding_delay,
+        unlisted_caller: u16::try_from(reply.unlisted_caller)
+            .ok()
+            .filter(|id| *id != 0),
     })
 }
 

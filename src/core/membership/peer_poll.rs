@@ -21,7 +21,8 @@ impl PollNetwork for PeerPoll {
     async fn poll(&self, id: u64, member: &Member) -> Option<v1::HealthReply> {
         let moved = self.node.peer_addresses().get(id);
         let address = moved.as_deref().unwrap_or(&member.grpc_address);
-        let mut call = pin!(self.call(id, member, address));
+        let own_address = &self.node.config().grpc_address;
+        let mut call = pin!(self.network.health(id, member, own_address));
         let reply = match timeout(self.node.config().timings.call_timeout(), &mut call).await {
             Ok(reply) => reply,
             Err(_elapsed) => {
@@ -45,26 +46,6 @@ impl PollNetwork for PeerPoll {
 }
 
 impl PeerPoll {
-    /// Fallback for 0.3.0: its nodes report their state in a second call. So does a node that has not measured anything yet.
-    async fn call(&self, id: u64, member: &Member, address: &str) -> Option<v1::HealthReply> {
-        let reply = self.network.health(id, member).await?;
-        if reply.state.is_some() {
-            return Some(reply);
-        }
-        let identity = self.node.peer_client().identify(address).await.ok();
-        let identity = identity.filter(|it| it.raft_id == id)?;
-        Some(v1::HealthReply {
-            can_lead: (reply.can_lead || reply.disk.is_none()) && identity.cannot_lead.is_empty(),
-            state: Some(v1::MemberState {
-                prefers_leading: identity.prefers_leading,
-                settings: identity.settings,
-                socket_addresses: identity.socket_addresses,
-                ..v1::MemberState::default()
-            }),
-            ..reply
-        })
-    }
-
     fn exchange(&self) -> &AddressExchange {
         self.node.address_exchange()
     }

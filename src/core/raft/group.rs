@@ -35,6 +35,7 @@ use crate::storage::log_sizes::LogSizes;
 use crate::storage::snapshot_file::SnapshotFile;
 use crate::storage::state_machine::AppliedTable;
 use crate::timings::{RaftTimings, STORE_TIMEOUT};
+use sidelock_platform::clock::SharedClock;
 use sidelock_table::command::Command;
 use sidelock_table::duration::millis;
 use sidelock_table::reply::Reply;
@@ -161,6 +162,7 @@ struct RaftGroupInner {
     commit_times: CommitTimes,
     health_reply: parking_lot::Mutex<v1::HealthReply>,
     handovers: AtomicU64,
+    clock: SharedClock,
 }
 
 impl RaftGroup {
@@ -176,6 +178,7 @@ impl RaftGroup {
         storage: &Storage,
         network: N,
         apply_runtime: Option<Handle>,
+        clock: SharedClock,
     ) -> Result<(Self, BoxFuture<'static, ()>), GroupError>
     where
         N: RaftNetworkFactory<TypeConfig> + HeartbeatNetwork + Clone,
@@ -221,6 +224,7 @@ impl RaftGroup {
             log_sizes,
             commit_times: CommitTimes::default(),
             health_reply: parking_lot::Mutex::default(),
+            clock,
             handovers: AtomicU64::new(0),
         }));
         Ok((group, Box::pin(publisher)))
@@ -341,17 +345,16 @@ impl RaftGroup {
     /// # Errors
     /// See [`ProposeError`]. Only `NotLeader` means that nothing has happened.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Vec<Reply>, ProposeError> {
-        self.propose_traced(commands, 0, &Arc::default()).await
+        self.propose_traced(commands, &Arc::default()).await
     }
 
-    /// Like [`RaftGroup::propose`], traced below a span, and with the time of day for history.
+    /// Like [`RaftGroup::propose`], traced below a span.
     ///
     /// # Errors
     /// See [`RaftGroup::propose`].
     pub async fn propose_traced(
         &self,
         mut commands: Vec<Command>,
-        unix_ms: u64,
         span: &Arc<SpanHandle>,
     ) -> Result<Vec<Reply>, ProposeError> {
         if let Err(fatal) = &self.0.raft.metrics().borrow_watched().running_state {
@@ -367,7 +370,7 @@ impl RaftGroup {
         }
         let count = commands.len();
         let _commit_span = span.child("raft.commit", None);
-        let batch = CommandBatch::proposed_at(unix_ms, commands).with_span(span);
+        let batch = CommandBatch::proposed_at(self.0.clock.unix_ms(), commands).with_span(span);
         let _waiting = self.0.commit_times.start();
         let response = match timeout(PROPOSE_TIMEOUT, self.write(batch)).await {
             Err(_elapsed) => return Err(ProposeError::UnknownOutcome),

@@ -5,6 +5,7 @@ pub mod ballot;
 pub mod commit_merger;
 mod commit_times;
 pub mod failover_network;
+pub mod former_members;
 pub mod group;
 pub mod history;
 pub mod leader_evidence;

@@ -109,7 +109,7 @@ impl Network {
     /// Asks a member how long ago it applied the revisions after this one.
     ///
     /// # Errors
-    /// If the node does not answer, or runs 0.3.0 or earlier.
+    /// If the node does not answer.
     pub async fn revision_ages(
         &self,
         id: u64,
@@ -127,22 +127,34 @@ impl Network {
         Ok(reply.into_inner())
     }
 
-    /// Returns `None` if the call fails. Nodes before 0.3.0 lack the method. Raft still works with them, so that holders
-    /// keep their locks while an operator rolls this node back.
-    pub async fn health(&self, id: u64, member: &Member) -> Option<v1::HealthReply> {
+    /// Returns `None` if the call fails, or if the member has no report yet. Nodes before 0.4.0 lack the method or the state.
+    /// Raft still works with them, so that holders keep their locks while an operator rolls this node back.
+    pub async fn health(
+        &self,
+        id: u64,
+        member: &Member,
+        own_address: &str,
+    ) -> Option<v1::HealthReply> {
         let link = self.link(id, member);
         let mut client = link.client().ok()?;
-        let route = Some(link.route);
-        match client.health(v1::HealthRequest { route }).await {
-            Ok(reply) => Some(reply.into_inner()),
-            Err(status) => {
-                if status.code() == Code::Unimplemented && self.too_old.lock().insert(id) {
-                    let error = releases::too_old(&format!("node {}", member.node_id));
-                    tracing::error!(error, "cluster node is too old");
-                }
-                None
-            }
+        let request = v1::HealthRequest {
+            route: Some(link.route),
+            caller_address: own_address.to_owned(),
+        };
+        let is_too_old = match client
+            .health(request)
+            .await
+            .map(tonic::Response::into_inner)
+        {
+            Ok(reply) if reply.state.is_some() => return Some(reply),
+            Ok(reply) => reply.disk.is_some(),
+            Err(status) => status.code() == Code::Unimplemented,
+        };
+        if is_too_old && self.too_old.lock().insert(id) {
+            let error = releases::too_old(&format!("node {}", member.node_id));
+            tracing::error!(error, "cluster node is too old");
         }
+        None
     }
 
     fn link(&self, to: u64, node: &Member) -> PeerLink {

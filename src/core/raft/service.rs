@@ -11,6 +11,7 @@ use tokio::task::unconstrained;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::commit_merger::CommitPacer;
+use super::former_members::FormerMembers;
 use super::group::{CurrentGroup, RaftGroup};
 use super::history::ROLLBACK_ADVICE;
 use super::messages::{self, MalformedMessage};
@@ -64,17 +65,26 @@ pub fn check_route(current: &CurrentGroup, route: Option<&v1::Route>) -> Result<
 pub struct RaftService {
     group: CurrentGroup,
     storage: Storage,
+    former_members: FormerMembers,
 }
 
 impl RaftService {
-    pub fn new(group: CurrentGroup, storage: Storage) -> Self {
-        Self { group, storage }
+    pub fn new(group: CurrentGroup, storage: Storage, former_members: FormerMembers) -> Self {
+        Self {
+            group,
+            storage,
+            former_members,
+        }
     }
 }
 
 /// The gRPC service for a tonic server.
-pub fn raft_server(group: CurrentGroup, storage: Storage) -> RaftServer<RaftService> {
-    RaftServer::new(RaftService::new(group, storage))
+pub fn raft_server(
+    group: CurrentGroup,
+    storage: Storage,
+    former_members: FormerMembers,
+) -> RaftServer<RaftService> {
+    RaftServer::new(RaftService::new(group, storage, former_members))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
@@ -195,6 +205,9 @@ impl Raft for RaftService {
         &self,
         request: Request<v1::HealthRequest>,
     ) -> Result<Response<v1::HealthReply>, Status> {
+        if self.group.borrow().is_none() {
+            self.former_members.record(request.get_ref());
+        }
         let group = check_route(&self.group, request.get_ref().route.as_ref())?;
         Ok(Response::new(group.health_reply()))
     }

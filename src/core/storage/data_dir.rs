@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -25,6 +26,8 @@ use sidelock_platform::clock::{BootClock, SharedClock};
 use sidelock_platform::storage_engine::{Engine, Keyspace, SnapshotJob, Syncer, WriteBatch};
 use sidelock_telemetry::metrics::core_metrics::CoreMetrics;
 use sidelock_wire::disk::VoterSettings;
+
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An open data directory. It stays locked against other processes until the last clone, log store and state machine
 /// are dropped.
@@ -263,6 +266,16 @@ impl Storage {
                 "the disk of this node hangs: a write or a sync has not finished for {} s",
                 hung.as_secs()
             ))),
+        }
+    }
+
+    /// Checks regularly that no file was deleted or emptied, also while nothing is written. Returns when the storage has failed.
+    pub async fn watch_files(&self) -> io::Error {
+        loop {
+            tokio::time::sleep(FILE_CHECK_INTERVAL).await;
+            if let Err(error) = self.disk.writer.check_files().wait().await {
+                return error;
+            }
         }
     }
 

@@ -172,6 +172,16 @@ impl DurableWriter {
         self.run_in_order(move || engine.spawn_with_snapshot(job))
     }
 
+    /// Runs [`Engine::check_files`] on the disk thread, and records its failure.
+    pub fn check_files(&self) -> PendingResult<()> {
+        let (engine, status) = (Arc::clone(&self.engine), Arc::clone(&self.status));
+        self.run_in_order(move || {
+            engine
+                .check_files()
+                .map_err(|error| status.failure.record("file check", &error))
+        })
+    }
+
     /// Calls `waiter` like [`Syncer::when_durable`]. After a failed write, every waiter gets an error.
     pub fn on_durable(&self, waiter: impl FnOnce(io::Result<()>) + Send + 'static) {
         self.syncer.when_durable(self.track_sync(Box::new(waiter)));

@@ -24,4 +24,5 @@ pub(crate) mod stored_table;
 mod text_log;
 pub mod vote_sync;
 mod wal_check;
+mod wal_loss;
 mod wal_sync;

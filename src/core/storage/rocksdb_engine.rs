@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
 use parking_lot::{Mutex, MutexGuard};
+use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
     DBRawIterator, DBRecoveryMode, Options, ReadOptions, SnapshotWithThreadMode,
@@ -16,6 +17,7 @@ use rocksdb::{
 use super::error::StorageError;
 use super::text_log;
 use super::wal_check;
+use super::wal_loss;
 use super::wal_sync::WalSync;
 use sidelock_platform::directory_lock::DirectoryLock;
 use sidelock_platform::file_descriptors;
@@ -101,6 +103,7 @@ impl RocksDbEngine {
             _ => StorageError::io(dir, error),
         })?;
         text_log::remove_oversized(dir, sizes.text_log_bytes);
+        wal_loss::check_at_start(dir)?;
         wal_check::check_and_truncate(dir)?;
         let share = rand::random_range(SIZE_SHARES);
         let scaled = |bytes: usize| bytes / 1_000 * share;
@@ -186,6 +189,15 @@ impl Engine for RocksDbEngine {
         self.wal().sync()?;
         self.synced_sequence.fetch_max(synced, Ordering::AcqRel);
         Ok(())
+    }
+
+    fn check_files(&self) -> io::Result<()> {
+        self.wal().synced_files().check(|| {
+            let number = self.database.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP);
+            Ok(number
+                .map_err(io_error)?
+                .expect("RocksDB has this property"))
+        })
     }
 
     fn spawn_with_snapshot(&self, work: SnapshotJob) -> io::Result<()> {
@@ -389,6 +401,46 @@ mod tests {
         let before = files();
         drop(db.snapshot());
         assert_eq!((before.len(), files()), (1, before));
+    }
+
+    #[test]
+    fn only_the_loss_of_a_needed_wal_file_is_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = RocksDbEngine::open(dir.path()).unwrap();
+        let db = &engine.database.db;
+        let write = |space| {
+            let mut batch = WriteBatch::default();
+            batch.put(space, vec![1], vec![2]);
+            engine.write(&batch).and_then(|()| engine.sync()).unwrap();
+            wal_check::log_files(dir.path())
+                .unwrap()
+                .pop_last()
+                .unwrap()
+                .1
+        };
+        let flush_log = || db.flush_cf(column_family(db, Keyspace::Log)).unwrap();
+        let obsolete = write(Keyspace::Log);
+        flush_log();
+        std::fs::remove_file(obsolete).ok(); // RocksDB may have been quicker
+        engine.check_files().unwrap();
+        wal_loss::check_at_start(dir.path()).unwrap();
+
+        let closed = write(Keyspace::Meta);
+        write(Keyspace::Log);
+        flush_log();
+        let newest = write(Keyspace::Log);
+        let moved = dir.path().join("moved");
+        std::fs::rename(&newest, &moved).unwrap();
+        wal_loss::check_at_start(dir.path()).unwrap_err();
+        std::fs::rename(&moved, &newest).unwrap();
+        engine.check_files().unwrap();
+        std::fs::remove_file(closed).unwrap();
+        engine.check_files().unwrap_err();
+        drop(engine);
+        assert!(matches!(
+            RocksDbEngine::open(dir.path()),
+            Err(StorageError::Damaged { .. })
+        ));
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! One case remains: damage in the length of the very last record can pass for a half-written end, unless its checksum
 //! still matches the bytes up to the end of the file.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use super::error::StorageError;
 /// A record that crosses the border of a block is split into fragments; from RocksDB's `db/log_format.h`.
 const BLOCK_BYTES: usize = 32 * 1024;
 /// Checksum (4 bytes), length (2) and type (1) of a fragment.
-const HEADER_BYTES: usize = 7;
+pub(super) const HEADER_BYTES: usize = 7;
 /// A disk writes a sector completely or not at all.
 const SECTOR_BYTES: usize = 512;
 const FULL: u8 = 1;
@@ -44,7 +45,7 @@ pub(crate) fn synced_mark(synced: u64) -> [u8; 16] {
 /// If anything else is damaged.
 pub(crate) fn check_and_truncate(dir: &Path) -> Result<(), StorageError> {
     let mut scan = WalScan::default();
-    for path in log_files(dir)? {
+    for path in log_files(dir)?.into_values() {
         scan.scan_file(&path)
             .map_err(|source| StorageError::io(&path, source))?;
     }
@@ -321,7 +322,7 @@ impl<'a> WriteBatchReader<'a> {
 /// Removes the bad record and everything after it, also in later files: none of it was ever synced. The last file comes
 /// first. If this is interrupted, the next start finds the bad record again.
 fn truncate_tail(dir: &Path, bad: &BadRecord) -> Result<(), StorageError> {
-    for path in log_files(dir)?.iter().rev() {
+    for path in log_files(dir)?.values().rev() {
         let first = *path == bad.path;
         let length = if first { bad.offset } else { 0 };
         let lost = truncate_file(path, length).map_err(|source| StorageError::io(path, source))?;
@@ -346,9 +347,9 @@ fn truncate_file(path: &Path, length: u64) -> io::Result<u64> {
     Ok(lost)
 }
 
-/// The log files, oldest first. Their names are numbers.
-pub(super) fn log_files(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
-    let mut files = Vec::new();
+/// The log files by their numbers, so the oldest comes first.
+pub(super) fn log_files(dir: &Path) -> Result<BTreeMap<u64, PathBuf>, StorageError> {
+    let mut files = BTreeMap::new();
     let entries = fs::read_dir(dir).map_err(|source| StorageError::io(dir, source))?;
     for entry in entries {
         let path = entry
@@ -358,9 +359,8 @@ pub(super) fn log_files(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
             .file_stem()
             .and_then(|stem| stem.to_str()?.parse::<u64>().ok());
         if let (Some(number), Some("log")) = (number, path.extension().and_then(|e| e.to_str())) {
-            files.push((number, path));
+            files.insert(number, path);
         }
     }
-    files.sort();
-    Ok(files.into_iter().map(|(_, path)| path).collect())
+    Ok(files)
 }

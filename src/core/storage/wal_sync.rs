@@ -7,52 +7,60 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread;
 
 use super::wal_check::log_files;
+use super::wal_loss::{SyncedFiles, loss_error};
 use sidelock_platform::os::{OperatingSystem as _, Os};
 
 pub(super) struct WalSync {
     dir: PathBuf,
     current: File,
+    current_number: u64,
     /// The length of `current` after the last write.
     written_bytes: u64,
     /// The length of `current` at its last sync. `None` while its name is not durable either.
     synced_bytes: Option<u64>,
     /// Earlier files whose last writes are not synced, the oldest first.
     unsynced: Vec<File>,
+    synced_files: SyncedFiles,
 }
 
 impl WalSync {
     /// RocksDB must have opened the database in `dir`.
     pub(super) fn open(dir: &Path) -> io::Result<Self> {
-        let current = open_newest(dir)?;
+        let (current_number, current) = open_newest(dir)?;
         Ok(Self {
             dir: dir.to_owned(),
             written_bytes: current.metadata()?.len(),
             current,
+            current_number,
             synced_bytes: None,
             unsynced: Vec::new(),
+            synced_files: SyncedFiles::open(dir)?,
         })
     }
 
     /// Call this after each write, and before the next one. RocksDB has then appended the write to exactly one file.
     pub(super) fn record_write(&mut self) -> io::Result<()> {
-        let mut bytes = self.current.metadata()?.len();
-        if bytes <= self.written_bytes {
-            let closed = std::mem::replace(&mut self.current, open_newest(&self.dir)?);
+        let mut metadata = self.current.metadata()?;
+        if metadata.len() <= self.written_bytes {
+            let (number, newest) = open_newest(&self.dir)?;
+            self.current_number = number;
+            let closed = std::mem::replace(&mut self.current, newest);
             if self.synced_bytes.take() != Some(self.written_bytes) {
                 self.unsynced.push(closed);
             }
-            bytes = self.current.metadata()?.len();
+            metadata = self.current.metadata()?;
         }
-        self.written_bytes = bytes;
-        match bytes {
-            0 => Err(io::Error::other("the newest WAL file lacks the last write")),
-            _ => Ok(()),
+        self.written_bytes = metadata.len();
+        if metadata.nlink() == 0 || metadata.len() == 0 {
+            return Err(loss_error(&self.dir).into());
         }
+        Ok(())
     }
 
     /// Makes all recorded writes durable.
@@ -65,7 +73,14 @@ impl WalSync {
             None => self.sync_with_directory()?,
         }
         self.synced_bytes = Some(self.written_bytes);
+        if self.written_bytes > 0 {
+            self.synced_files.add(self.current_number)?;
+        }
         Ok(())
+    }
+
+    pub(super) fn synced_files(&mut self) -> &mut SyncedFiles {
+        &mut self.synced_files
     }
 
     fn sync_with_directory(&self) -> io::Result<()> {
@@ -80,15 +95,14 @@ impl WalSync {
     }
 }
 
-fn open_newest(dir: &Path) -> io::Result<File> {
-    let newest = log_files(dir).map_err(io::Error::other)?.pop();
-    File::open(newest.ok_or_else(|| io::Error::other("the database has no WAL file"))?)
+/// Also returns the number of the file.
+fn open_newest(dir: &Path) -> io::Result<(u64, File)> {
+    let (number, path) = log_files(dir)?.pop_last().ok_or_else(|| loss_error(dir))?;
+    Ok((number, File::open(path)?))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
-
     use super::*;
 
     #[test]
@@ -101,7 +115,7 @@ mod tests {
             db.flush().unwrap();
             db.put("key", "value").unwrap();
             wal.record_write().unwrap();
-            inode(&open_newest(dir.path()).unwrap())
+            inode(&open_newest(dir.path()).unwrap().1)
         };
         write_to_new_file(&mut wal);
         wal.sync().unwrap();

@@ -104,6 +104,7 @@ impl Server {
                 encrypted: false,
                 identity: None,
                 expires_at: None,
+                chain: None,
             };
             return self.serve_connection(socket, Some(peer), &slot).await;
         };

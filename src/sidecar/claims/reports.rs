@@ -132,13 +132,18 @@ fn reported_phase(now: Instant, report: &DurableView) -> ClaimPhase {
         DurableStage::AwaitingConsent { .. }
         | DurableStage::Waiting { .. }
         | DurableStage::Holding { .. } => ClaimPhase::Requested,
-        DurableStage::Ended { cause, refusal } => {
+        DurableStage::Ended {
+            cause,
+            refusal,
+            is_used_up,
+        } => {
             let how = Ending::reported(*cause, refusal.as_ref()).terms(&ClaimPhase::Requested);
             ClaimPhase::Ended(ClaimOutcome {
                 state: how.state,
                 reason: how.reason,
                 tokens: Vec::new(),
-                id_used_up: how.id_used_up,
+                // Fallback for 0.5.0: its nodes do not report this. A release always uses the id up.
+                id_used_up: *is_used_up || *cause == EndCause::Released,
                 release_at: None,
                 forget_at: now,
             })
@@ -195,7 +200,8 @@ pub fn is_cancelled(report: &DurableView) -> bool {
         report.stage,
         DurableStage::Ended {
             cause: EndCause::Cancelled,
-            refusal: None
+            refusal: None,
+            ..
         }
     )
 }

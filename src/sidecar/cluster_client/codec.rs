@@ -15,7 +15,7 @@ use sidelock_table::id::SessionId;
 use sidelock_table::reply::{BreakReply, RenewalReply};
 use sidelock_telemetry::spans::traces::split_traceparent;
 use sidelock_wire::convert::fleet::FleetView;
-use sidelock_wire::convert::policy::{decode_policies, decode_slot_numbers};
+use sidelock_wire::convert::policy::decode_slot_numbers;
 use sidelock_wire::convert::{self, ConvertError, NodeAnswer};
 use sidelock_wire::v1;
 use sidelock_wire::v1::query_reply::Reply;
@@ -128,7 +128,6 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
         events: events.collect::<Result<_, _>>()?,
         call_responses,
         query_responses,
-        policies: frame.policies.map(decode_policies).transpose()?,
         policy_changes: frame.policy_changes.map(TryInto::try_into).transpose()?,
         closed_locks: frame.closed_locks.map(|closed| ClosedLocks {
             prefixes: closed.prefixes,

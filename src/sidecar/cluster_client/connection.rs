@@ -364,6 +364,10 @@ async fn receive_frames<H: StreamHost>(
     let mut snapshot_parts = codec::SessionSnapshotParts::default();
     let mut policy_parts = PolicyChangeParts::default();
     loop {
+        // Only leaders before 0.4.0 ignore the subscription, and send all policies.
+        if frame.policies.is_some() {
+            return Err(StreamError::NodeTooOld);
+        }
         // The first frame of a stream always names the leader.
         let is_busy = frame.overloaded || frame.leader.is_some() && traffic.received_count() > 0;
         host.links()

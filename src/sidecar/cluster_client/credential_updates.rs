@@ -50,6 +50,11 @@ impl CredentialSources {
             let update = v1::CredentialUpdate {
                 token,
                 certificate_expires_at: expires_at.unwrap_or_default().as_secs(),
+                certificate_chain: self
+                    .credentials
+                    .own_chain()
+                    .map(|it| it.to_der())
+                    .unwrap_or_default(),
             };
             if self.reported.as_ref() != Some(&update) {
                 return self.reported.insert(update).clone();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::service::{BreakAnswer, Unavailable};
 use sidelock_platform::clock::Instant;
 use sidelock_queries::{AnyOutput, AnyQuery};
-use sidelock_table::command::{OpenSession, Operation, PolicySet, Renewal, SequencedOperation};
+use sidelock_table::command::{OpenSession, Operation, Renewal, SequencedOperation};
 use sidelock_table::effect::Effect;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
@@ -189,8 +189,6 @@ pub struct IncomingFrame {
     pub call_responses: Vec<CallResponse>,
     /// Replies to reads.
     pub query_responses: Vec<QueryResponse>,
-    /// Fallback for 0.3.0: its leaders send all policies.
-    pub policies: Option<PolicySet>,
     /// The driver applies them, and sets `closed_locks`.
     pub policy_changes: Option<PolicyChanges>,
     /// The locks that are closed after the events of this frame, if that may have changed.

@@ -21,7 +21,7 @@ impl PolicyCopy {
         self.digest
     }
 
-    /// Takes the policies or their changes out of a frame, and puts all closed locks into it. Returns the policies if they are new.
+    /// Takes the changes of the policies out of a frame, and puts all closed locks into it. Returns the policies if they are new.
     ///
     /// # Errors
     /// The changes are for another state than this one.
@@ -29,10 +29,6 @@ impl PolicyCopy {
         &mut self,
         frame: &mut IncomingFrame,
     ) -> Result<Option<Arc<PolicySet>>, StreamError> {
-        if let Some(policies) = frame.policies.take() {
-            (self.digest, self.policies) = (0, Arc::new(policies));
-            return Ok(Some(Arc::clone(&self.policies)));
-        }
         let Some(mut changes) = frame.policy_changes.take() else {
             return Ok(None);
         };

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::fan_out::Answers;
 use super::members::Member;
 use super::router::FleetSidecar;
-use crate::service::{ClaimError, ClaimReason, ClaimState, ClaimView};
+use crate::service::{ClaimError, ClaimView, SidecarMode, Unavailable};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::ClaimId;
@@ -23,7 +23,7 @@ impl FleetSidecar {
     /// The driver for requests about an existing claim. Any sidecar can use a durable claim, so the clusters are asked for it.
     ///
     /// # Errors
-    /// Several clusters have a live claim with this id. Or none has the claim, but one of them did not answer.
+    /// Several clusters have a live claim with this id. Or none uses the id, but one of them did not answer.
     pub(super) async fn member_of_claim(&self, id: &ClaimId) -> Result<Arc<Member>, ClaimError> {
         if let Some(member) = self.member_owning(id) {
             return Ok(member);
@@ -33,9 +33,9 @@ impl FleetSidecar {
         }
         let members = self.all_members();
         let is_enough = |answers: &Answers<ClaimRead>| {
-            answers.iter().any(
-                |(member, it)| matches!(it, Some(Ok(claim)) if self.is_conclusive(member, claim)),
-            )
+            answers
+                .iter()
+                .any(|(_, it)| matches!(it, Some(Ok(claim)) if uses_id(claim)))
         };
         let answers = self.fan_out(
             members.clone(),
@@ -43,23 +43,27 @@ impl FleetSidecar {
             is_enough,
             self.lookup_grace(),
         );
-        let (mut live, mut others, mut outage) = (Vec::new(), Vec::new(), None);
-        for (member, answer) in answers.await {
+        let answers = answers.await;
+        let is_conclusive = is_enough(&answers) || ignores_silent_clusters();
+        let (mut live, mut others, mut refusal) = (Vec::new(), Vec::new(), None);
+        for (member, answer) in answers {
             match answer {
                 None | Some(Err(ClaimError::NotFound(_))) => {}
                 Some(Ok(claim)) if !claim.is_durable => {}
-                Some(Err(ClaimError::Unavailable(error))) => outage = Some(error),
+                Some(Err(ClaimError::Unavailable(
+                    error @ (Unavailable::Moved { .. } | Unavailable::Forbidden(_)),
+                ))) => refusal = Some(error),
+                Some(Err(ClaimError::Unavailable(_))) if is_conclusive => {}
+                Some(Err(outage @ ClaimError::Unavailable(_))) => return Err(outage),
                 Some(Ok(claim)) if !claim.state.has_ended() => live.push(member),
-                Some(ended) => {
-                    others.push((ended.ok().map(|it| (uses_id(&it), it.revision)), member))
-                }
+                Some(ended) => others.push((ended.ok().as_ref().map(rank_of_ended), member)),
             }
         }
         let last = others.into_iter().max_by_key(|(rank, _)| *rank);
         if let Some(member) = self.at_most_one(live)?.or(last.map(|(_, member)| member)) {
             return Ok(member);
         }
-        match outage.filter(|_| !ignores_silent_clusters()) {
+        match refusal {
             Some(error) => Err(error.into()),
             None => {
                 // Only the driver that has refused a claim knows that its id is not mistyped.
@@ -70,13 +74,6 @@ impl FleetSidecar {
                     .unwrap_or_else(|| refused.unwrap_or(self.home()).clone()))
             }
         }
-    }
-
-    /// Whether a request about this claim can do without the other clusters.
-    fn is_conclusive(&self, member: &Arc<Member>, claim: &ClaimView) -> bool {
-        let slot = claim.locks.first().map(|lock| self.slot_of(&lock.name));
-        let owner = slot.and_then(|slot| self.member_for_slot(slot));
-        uses_id(claim) || claim.is_durable && owner.is_some_and(|owner| Arc::ptr_eq(&owner, member))
     }
 
     /// The clusters that get the request for a durable claim first, last first, because they may know the id. Each answers for its
@@ -168,11 +165,19 @@ async fn read_claim(member: Arc<Member>, id: &ClaimId) -> ClaimRead {
     member.driver.claim_view(id, None, Duration::ZERO).await
 }
 
-/// Whether this is a durable claim whose id no other claim may have. One that was refused leaves its id free.
+/// Whether this is a durable claim whose id no other claim may have. Only then can a request do without the other clusters.
 fn uses_id(claim: &ClaimView) -> bool {
-    let is_refused = matches!(claim.state, ClaimState::Cancelled | ClaimState::Lost)
-        && claim.reason != Some(ClaimReason::Deleted);
-    claim.is_durable && !is_refused
+    claim.is_durable && !claim.is_id_free
+}
+
+/// The ended claim with the highest rank answers. A driver without a quorum reports only its own attempt, so its cluster may
+/// have a later claim.
+fn rank_of_ended(claim: &ClaimView) -> (bool, bool, u64) {
+    (
+        uses_id(claim),
+        claim.mode != SidecarMode::Normal,
+        claim.revision,
+    )
 }
 
 /// The id of a claim that this program has made names its slot, as in `0123abcd.511`.

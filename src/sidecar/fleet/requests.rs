@@ -394,6 +394,10 @@ impl FleetSidecar {
     where
         F: Future<Output = Result<T, ClaimError>>,
     {
+        // A new sidecar must learn of the fleet first: its own cluster may have only an earlier attempt with this id.
+        if !self.knows_clusters() && self.member_with(id).is_none() {
+            self.home().driver.policies().await.ok();
+        }
         if !self.has_fleet() {
             match call(self.home().clone()).await {
                 Err(ClaimError::NotFound(_)) if self.has_fleet() => {}

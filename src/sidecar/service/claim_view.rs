@@ -38,6 +38,8 @@ pub struct ClaimView {
     pub replayed: bool,
     /// See [`ClaimRequest::is_durable`].
     pub is_durable: bool,
+    /// Whether the claim has ended, and a later one may have its id.
+    pub is_id_free: bool,
     /// Set while the claim awaits consent: how many validators must agree, and who has agreed.
     pub consents: Option<(u32, Vec<Arc<str>>)>,
     /// Set if an operator has closed the lock.

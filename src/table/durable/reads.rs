@@ -138,6 +138,7 @@ fn ended_view(ended: &EndedId) -> DurableView {
         stage: DurableStage::Ended {
             cause: ended.cause,
             refusal: ended.refusal.as_deref().cloned(),
+            is_used_up: ended.is_used_up,
         },
     }
 }

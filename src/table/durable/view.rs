@@ -82,5 +82,7 @@ pub enum DurableStage {
         cause: EndCause,
         /// Why the claim was refused after it had waited.
         refusal: Option<Refusal>,
+        /// Whether no later claim may have the id.
+        is_used_up: bool,
     },
 }

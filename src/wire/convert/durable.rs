@@ -153,7 +153,7 @@ convert_oneof!(DurableStage <=> v1::durable_claim::Stage, in DurableClaim {
     Waiting { ahead, blocked_by } <=> Waiting(v1::DurableWaiting),
     Holding { tokens, granted_at, ending as zero_if_none, leave_request, is_restored: restored }
         <=> Holding(v1::DurableHolding),
-    Ended { cause, refusal } <=> Ended(v1::DurableEnded),
+    Ended { cause, refusal, is_used_up: used_up } <=> Ended(v1::DurableEnded),
 });
 
 convert_struct!(LeaveRequest <=> v1::LeaveRequest { reason, left_ms, since });

@@ -130,6 +130,18 @@ async fn cluster_continues(name: &str) {
     assert!(pod.take("new", "late/broken").await["token"].as_u64() > Some(fixture.last_token()));
     let refused = pod.put("refused", json!({ "lock": "late/queue" })).await;
     assert_eq!(refused.body["code"], "lock-held", "{refused:?}");
+
+    let leader = cluster.leader().await;
+    let is_unfinalized = async || cluster.metric(leader, "sidelock_upgrade_unfinalized").await;
+    let is_old = table.counters().table_version < sidelock::table::version::NEWEST;
+    assert_eq!(is_unfinalized().await, Some(f64::from(is_old)));
+    let finalize = async || {
+        let (status, _) = cluster
+            .post(leader, "/v1/cluster/finalize", &json!({}))
+            .await;
+        (status == 200 && is_unfinalized().await == Some(0.0)).then_some(())
+    };
+    cluster.until("a finalized upgrade", finalize).await;
 }
 
 #[tokio::test]

@@ -40,7 +40,11 @@ fn a_denial_ends_a_claim_that_awaits_consent() {
     let cause = EndCause::Cancelled;
     assert_eq!(
         test.durable(ID).stage,
-        DurableStage::Ended { cause, refusal }
+        DurableStage::Ended {
+            cause,
+            refusal,
+            is_used_up: false
+        }
     );
 }
 

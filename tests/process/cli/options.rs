@@ -2,6 +2,7 @@
 
 use std::process::{Output, Stdio};
 
+use sidelock::tls::credentials::{CredentialFiles, Credentials};
 use sidelock_testkit::cluster::child::{TimedChild, TimedCommand};
 
 use crate::fake_sidecar::sidelock;
@@ -166,7 +167,7 @@ fn boolean_variables_accept_yes_no_and_similar() {
 }
 
 #[test]
-fn certs_overwrites_no_files() {
+fn certs_issues_missing_certificates_and_overwrites_no_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let out = directory.path().join("tls");
     let made = |more: &[&str]| {
@@ -179,12 +180,37 @@ fn certs_overwrites_no_files() {
     let first = authority();
     assert_eq!(made(&["--if-absent"]), Some(0));
     assert_eq!(made(&[]), Some(1), "nothing is overwritten");
-    assert_eq!(
-        made(&["--if-absent", "--sidecar", "sidecar,another"]),
-        Some(1),
-        "existing files belong to another authority"
-    );
+    assert_eq!(made(&["--sidecar", "sidecar,another"]), Some(0));
+    assert_eq!(made(&["--sidecar", "spiffe://a/another,third"]), Some(1));
+    let new_host = ["--host", "core-4.example", "--sidecar", "third"];
+    for file in ["core.pem", "core-key.pem"] {
+        assert_eq!(made(&new_host), Some(1), "{file} is in the way");
+        assert!(!out.join("third.pem").exists());
+        std::fs::remove_file(out.join(file)).unwrap();
+    }
+    assert_eq!(made(&new_host), Some(0));
     assert_eq!(authority(), first);
+    for name in ["core", "sidecar", "another", "third"] {
+        let own = (
+            out.join(format!("{name}.pem")),
+            out.join(format!("{name}-key.pem")),
+        );
+        let files = CredentialFiles {
+            certificate_and_key: Some(own),
+            authorities: out.join("ca.pem"),
+        };
+        let loaded = Credentials::load(&files).unwrap();
+        assert!(
+            loaded.authority_of(&loaded.own_chain().unwrap()).is_some(),
+            "{name}"
+        );
+    }
+    std::fs::copy(out.join("core-key.pem"), out.join("ca-key.pem")).unwrap();
+    assert_eq!(
+        made(&["--sidecar", "fourth"]),
+        Some(1),
+        "the key is not the authority's"
+    );
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod fleet_names;
 mod forming;
 mod http_api;
 mod limits;
+mod lost_data;
 mod membership;
 mod operator;
 mod policies;

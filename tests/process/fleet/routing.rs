@@ -478,3 +478,40 @@ async fn a_slot_opens_with_the_most_last_values_and_hands_them_on() {
     let (_, handover) = post(&fleet.second, "give-away", give_away("main")).await;
     assert_eq!(handover["last_values"], values(SLOT_VALUES_MAX));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ended_attempt_does_not_answer_for_a_claim_at_a_silent_cluster() {
+    let mut fleet = TestFleet::start().await;
+    fleet.run(&["move", "{far}", "--to", "second"]).await;
+    let first = patient_sidecar(&fleet.main, "first", OUTAGE_TIMEOUT);
+    let blocker = "deployment-of-version-0";
+    claim_granted(&first, blocker, durable("near")).await;
+    let attempt = ClaimRequest {
+        wait: Duration::from_millis(500),
+        ..durable("near")
+    };
+    let timed_out = in_time(first.claim(id(ID), attempt, TraceContext::default())).await;
+    assert!(
+        matches!(timed_out, Err(ClaimError::WaitTimeout { .. })),
+        "{timed_out:?}"
+    );
+    in_time(first.release(&id(blocker), ReleaseMode::Sync))
+        .await
+        .unwrap();
+    claim_granted(&first, ID, durable("{far}/1")).await;
+    fleet.second.shutdown(1).await;
+
+    let next = patient_sidecar(&fleet.main, "next", super::OUTAGE_TIMEOUT);
+    let renewed = in_time(next.renew(&id(ID), None, None)).await;
+    assert!(
+        matches!(renewed, Err(ClaimError::Unavailable(_))),
+        "{renewed:?}"
+    );
+    let released = in_time(next.release(&id(ID), ReleaseMode::Sync)).await;
+    assert!(
+        matches!(released, Err(ClaimError::Unavailable(_))),
+        "{released:?}"
+    );
+    let used_up = in_time(next.release(&id(blocker), ReleaseMode::Sync)).await;
+    assert_eq!(used_up, Ok(ReleaseAnswer::Released));
+}

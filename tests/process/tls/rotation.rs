@@ -103,6 +103,7 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
         Some(())
     })
     .await;
+    until_users(&cluster, "tests", &[]).await;
     cluster.certificates().trust(&[&next]);
     nodes_refuse(&cluster, "former").await;
     // The sidecar has to open a new stream. It trusts the new authority although its file does not contain it.
@@ -136,6 +137,94 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
     std::fs::write(cluster.certificates().path("first-ca.pem"), third.pem).expect("written");
     let pod = start_sidecar(&cluster).await;
     pod.until_logged("learned before are forgotten").await;
+}
+
+/// Waits until `cluster status` shows three nodes, and exactly these users of an authority.
+async fn until_users(cluster: &TestCluster, authority: &str, users: &[&str]) {
+    until("the users of the authority", async || {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        command.args(["cluster", "status", "--core-url", &cluster.url(1, "")]);
+        let output = command
+            .args(cluster.certificates().flags("watcher"))
+            .output()
+            .await
+            .ok()?;
+        let text = String::from_utf8(output.stdout).ok()?;
+        let line = text
+            .lines()
+            .find(|it| it.starts_with(&format!("CA {authority} (")));
+        let listed = line
+            .and_then(|it| it.split_once("is used by: "))
+            .unwrap_or_default()
+            .1;
+        (text.contains("node 1, node 2, node 3") && listed == users.join(", ")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_lapses_with_its_authority_and_its_holders_keep_their_locks() {
+    let (files, next) = (
+        Certificates::default(),
+        CertificateAuthority::new("next", 1).unwrap(),
+    );
+    files.trust(&[&files.authority, &next]);
+    files.issue(&files.authority, "till", SHOP);
+    files.issue(&next, "watcher", "watcher");
+    let cluster = TestCluster::of(3).tls(files).start_ready().await;
+    let (files, pod) = (
+        cluster.certificates(),
+        cluster.pod().certificate("till").start().await,
+    );
+    let held = pod.take("holder", "a").await;
+    files.core(&next);
+    let straggler = format!("{SHOP} at 127.0.0.1");
+    until_users(&cluster, "tests", &[&straggler]).await;
+    // Keeps its connection.
+    let operator = sidelock::tls::http_client::with_credentials(&files.credentials(Some("till")));
+    let operator = operator.unwrap().timeout(WAIT_MAX).build().unwrap();
+    let read = async || {
+        let answer = operator
+            .get(cluster.url(1, "/v1/cluster"))
+            .send()
+            .await
+            .unwrap();
+        let status = answer.status();
+        answer.bytes().await.unwrap();
+        status
+    };
+    assert_eq!(read().await, 200);
+
+    files.trust(&[&next]);
+    until("a refused read", async || {
+        (read().await == 403).then_some(())
+    })
+    .await;
+    for node in 1..=3 {
+        cluster
+            .until_logged(node, "closing a node's connection")
+            .await;
+    }
+    cluster
+        .until_logged(cluster.leader().await, "no longer trusted")
+        .await;
+    let (status, problem) = pod.claim("refused", "b").await;
+    assert_eq!(problem["code"], "credentials-refused", "{status}");
+    until_users(&cluster, "tests", &[&straggler]).await;
+
+    files.issue(&next, "till", SHOP);
+    until("a grant", async || {
+        (pod.claim("later", "b").await.0 == 201).then_some(())
+    })
+    .await;
+    let (status, renewed) = pod
+        .request(
+            Method::POST,
+            "/v1/claims/holder/renew",
+            Some(serde_json::json!({})),
+        )
+        .await;
+    assert_eq!((status, &renewed["token"]), (200, &held["token"]));
 }
 
 /// Claims and releases locks without a pause. Every claim must be granted.

@@ -489,7 +489,11 @@ impl ReferenceModel {
         }
         let ended = self.ended.iter().find(|ended| ended.take.id() == id)?;
         let (cause, refusal) = (ended.cause, ended.refusal.clone());
-        let stage = DurableStage::Ended { cause, refusal };
+        let stage = DurableStage::Ended {
+            cause,
+            refusal,
+            is_used_up: ended.is_used_up,
+        };
         Some(DurableView {
             metadata: [].into(),
             value: None,

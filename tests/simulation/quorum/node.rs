@@ -453,6 +453,7 @@ async fn run(parts: ProcessParts) -> String {
         &parts.storage,
         network.clone(),
         None,
+        parts.clock.clone(),
     );
     let (group, watcher) = match built.await {
         Ok(built) => built,
@@ -484,7 +485,11 @@ async fn run(parts: ProcessParts) -> String {
         table,
         manager: manager.clone(),
         receiver: Arc::new(Receiver {
-            service: RaftService::new(current_group.clone(), parts.storage.clone()),
+            service: RaftService::new(
+                current_group.clone(),
+                parts.storage.clone(),
+                Default::default(),
+            ),
             group: current_group,
             storage: parts.storage.clone(),
         }),

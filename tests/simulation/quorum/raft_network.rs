@@ -149,7 +149,11 @@ impl PollNetwork for Network {
     async fn poll(&self, id: u64, _member: &Member) -> Option<v1::HealthReply> {
         let link = self.link(id);
         let route = Some(link.route());
-        let reply = link.send(Method::Health, &v1::HealthRequest { route });
+        let request = v1::HealthRequest {
+            route,
+            caller_address: String::new(),
+        };
+        let reply = link.send(Method::Health, &request);
         Message::decode(&*reply.await.ok()?.ok()?).ok()
     }
 }

@@ -44,6 +44,7 @@ pub(super) struct Options {
     pub configure: Option<Configure>,
     pub clocks: Vec<SharedClock>,
     pub edge: Option<Handle>,
+    pub has_founding_delay: bool,
 }
 
 struct Node {
@@ -134,6 +135,9 @@ impl TestCluster {
         let expand = |word: &String| word.replace("{node}", &node_id.to_string());
         let launcher: Vec<String> = options.launcher.iter().map(expand).collect();
         let mut command = process::command(&launcher, options.binary.as_deref(), &options.env);
+        if !options.has_founding_delay {
+            command.env("SIDELOCK_THROWAWAY_CLUSTER", "1");
+        }
         command.args(["core", "--node-id", &id.to_string()]);
         command.args(["--grpc", &place.grpc.to_string()]);
         command.args(["--http", &place.http.to_string()]);
@@ -220,6 +224,11 @@ impl TestCluster {
 
     pub fn pid(&self, node_id: u16) -> u32 {
         self.node(node_id).process.pid()
+    }
+
+    /// From their next start on, empty nodes wait for a former cluster, as in production.
+    pub fn enable_founding_delay(&mut self) {
+        self.options.has_founding_delay = true;
     }
 
     /// Deletes the data directory of a stopped node.

@@ -144,7 +144,7 @@ impl Step<'_> {
     /// An earlier request with this id and body has made a claim, which this sidecar does not remember.
     fn inherit_attempt(&mut self, key: ClaimKey, report: DurableView) {
         self.forget_attempt(key);
-        if let DurableStage::Ended { cause, refusal } = &report.stage {
+        if let DurableStage::Ended { cause, refusal, .. } = &report.stage {
             return self.end_claim(key, Ending::reported(*cause, refusal.as_ref()));
         }
         let was_granted = report.grant_stage().is_confirmed();
@@ -166,7 +166,7 @@ impl Step<'_> {
             return self.finish_withdrawal(key);
         }
         let (ahead, blocked_by) = match &report.stage {
-            DurableStage::Ended { cause, refusal } => {
+            DurableStage::Ended { cause, refusal, .. } => {
                 return self.end_reported(key, *cause, refusal.clone());
             }
             DurableStage::Holding { .. } => return self.confirm_or_grant(key, report, sent),

@@ -103,6 +103,7 @@ public final class Cluster implements AutoCloseable {
         command.addAll(List.of(arguments));
         var builder = new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.DISCARD);
         builder.environment().keySet().removeIf(name -> name.startsWith("SIDELOCK_"));
+        builder.environment().put("SIDELOCK_THROWAWAY_CLUSTER", "1");
         var process = builder.start();
         processes.add(process);
         return process;

@@ -125,7 +125,8 @@ async def cancel(name):
 
 
 def block(step, key):
-    return client(step).lock(step[key], wait=step.get("wait_ms", 0) / 1000, **stated(step, "reentrant", "async_release"))
+    wait = sidelock.FOREVER if step.get("forever") else step.get("wait_ms", 0) / 1000
+    return client(step).lock(step[key], wait=wait, **stated(step, "reentrant", "async_release"))
 
 
 def nest_threads(step, entered, gate):

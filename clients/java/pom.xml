@@ -155,6 +155,28 @@
 
   <profiles>
     <profile>
+      <!-- In a checkout of Sidelock, `mvn test` starts the servers that the tests need. -->
+      <id>checkout</id>
+      <activation>
+        <file>
+          <exists>${basedir}/../../with-sidecar</exists>
+        </file>
+      </activation>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-surefire-plugin</artifactId>
+            <configuration>
+              <jvm>${project.basedir}/../testing/bin/java</jvm>
+              <environmentVariables>
+                <JAVA_HOME>${java.home}</JAVA_HOME>
+              </environmentVariables>
+            </configuration>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+    <profile>
       <!-- `mvn install` also installs each jar as 0.2.0 to 0.5.0 and as the deprecated 0-SNAPSHOT, on which older apps depend. -->
       <id>earlier-versions</id>
       <activation>

@@ -45,7 +45,7 @@ func newName() string { return fmt.Sprintf("gocron/%s", uuid.New()) }
 func TestSchedulersThatAreNotQuiteInStepRunAJobOnce(t *testing.T) {
 	job := newName()
 	if found := run(t, job, time.Minute); found != "ran" {
-		t.Fatalf("the first scheduler: %s. Is a sidecar running (sidelock dev)?", found)
+		t.Fatalf("the first scheduler: %s", found)
 	}
 	if found := run(t, job, time.Minute); found != "lock-held" {
 		t.Fatalf("the second scheduler, after the run of the first: %s", found)

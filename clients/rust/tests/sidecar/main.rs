@@ -1,5 +1,5 @@
 //! What is special in Rust, against a real sidecar. clients/conformance has what all languages share.
-//! The server is `SIDELOCK_BIN`, or else `sidelock` in `PATH`.
+//! The server is `SIDELOCK_BIN`, for which .cargo/config.toml sets a default.
 
 mod closing;
 mod election;

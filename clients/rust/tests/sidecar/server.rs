@@ -19,7 +19,7 @@ impl Server {
             command.env_remove(name);
         }
         command.args(["dev", "--http", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut process = command.spawn().expect("sidelock is in PATH, or SIDELOCK_BIN names it");
+        let mut process = command.spawn().expect("cannot start sidelock: run `make build`, or set SIDELOCK_BIN");
         let (mut output, mut line) = (BufReader::new(process.stdout.take().expect("a pipe")), String::new());
         output.read_line(&mut line).expect("text");
         let url = line.trim().strip_prefix("Sidelock is ready on ").expect("a ready server").to_owned();

@@ -19,7 +19,7 @@ import org.springframework.transaction.annotation.Transactional;
 @Configuration @EnableAsync @EnableTransactionManagement @Import({WithLockPostProcessor.class, Shop.Locked.class})
 class Shop {
     @Bean DataSource database() {
-        var folder = Objects.requireNonNull(System.getenv("PGHOST"), "run the tests with tests/process/guide/with-postgres");
+        var folder = Objects.requireNonNull(System.getenv("PGHOST"), "run the tests with `mvn test` in a checkout");
         return new DriverManagerDataSource("jdbc:postgresql://localhost/" + System.getenv("PGDATABASE")
             + "?sslmode=disable&socketFactory=org.newsclub.net.unix.AFUNIXSocketFactory$FactoryArg&socketFactoryArg="
             + folder + "/.s.PGSQL." + System.getenv("PGPORT"), System.getenv("PGUSER"), "");

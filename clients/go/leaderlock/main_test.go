@@ -1,0 +1,9 @@
+package leaderlock
+
+import (
+	"testing"
+
+	"sidelock.dev/go/internal/testenv"
+)
+
+func TestMain(m *testing.M) { testenv.RunWithSidecar(m) }

@@ -53,7 +53,7 @@ slow: setup ## Run the slow tests
 .PHONY: sim
 sim: setup ## Simulate sidecars and whole clusters under faults: make sim SEEDS=5000 SEED=0
 	@echo "to repeat this run: make sim SEEDS=$(or $(SEEDS),1000) SEED=$(seed)"
-	@scripts/simulation/sim $(or $(SEEDS),1000) $(seed)
+	@SIDELOCK_TEST_BUILD=simulation scripts/simulation/sim $(or $(SEEDS),1000) $(seed)
 	@scripts/simulation/quorum --search $(or $(SEEDS),1000) $(seed)
 
 .PHONY: mutants

@@ -33,7 +33,8 @@ use world::{Coverage, PODS, STEP_MS, World};
 
 /// Actions of apps and faults in one run.
 const ACTIONS: u32 = 600;
-const SEEDS: u64 = 40;
+/// `make sim` and CI run more. With fewer, as in a replay, not every situation must occur.
+const SEEDS: u64 = 12;
 
 fn run(seed: u64) -> World {
     run_world(World::new(seed))
@@ -101,7 +102,7 @@ fn sidecars_never_grant_incompatible_claims_and_serve_all_waiters() {
         .min(all.stalls)
         .min(all.slow);
     assert!(
-        all.local > seeds && all.recalls > seeds && rare >= seeds / 4,
+        seeds < SEEDS || all.local > seeds && all.recalls > seeds && rare >= seeds / 4,
         "{all}"
     );
 }
@@ -126,14 +127,20 @@ fn durable_claims_and_keys_hold_as_promised_and_none_is_forgotten() {
             .zip(counts)
             .for_each(|(sum, count)| *sum += count);
     }
-    println!("grants, keys, give-backs, unknown outcomes, give-backs after a restart: {all:?}");
-    assert!(all.iter().all(|count| *count >= seeds / 4), "{all:?}");
+    let [grants, keys, give_backs, unknown, inherited] = all;
+    println!(
+        "{seeds} seeds from {first}: durable={grants} keys={keys} give_backs={give_backs} unknown={unknown} inherited_give_backs={inherited}"
+    );
+    assert!(
+        seeds < SEEDS || all.iter().all(|count| *count >= seeds / 4),
+        "{all:?}"
+    );
 }
 
 /// Apps with short leases, followed by half an hour without any action.
 #[test]
 fn sidecars_wake_up_only_if_something_is_due() {
-    for seed in 0..SEEDS / 2 {
+    for seed in 0..SEEDS {
         println!("seed {seed}");
         let mut world = World::new(seed);
         world.has_short_leases = true;

@@ -39,7 +39,7 @@ class InFolder(unittest.TestCase):
 
 class Stages(InFolder):
     def stage(self, command):
-        script = '. "$0"; begin_stages "$1"; stage name 60 sh -c "$2" & wait; end_stages end'
+        script = '. "$0"; begin_stages "$1"; stage name sh -c "$2" & wait; end_stages end'
         return ["bash", "-c", script, ROOT / "scripts/stages", self.folder, command]
 
     def test_a_success_without_numbers_counts_once(self):
@@ -48,11 +48,11 @@ class Stages(InFolder):
     def test_a_skipped_stage_shows_its_reason_and_does_not_pass(self):
         for code in (0, 77):
             stage = self.stage(f"echo skipped: no Go; exit {code}")
-            self.expect(stage, 0, "  skipped  ", "skipped: no Go", "end\n0 passed, 0 failed, 1 skipped")
+            self.expect(stage, 1, "  skipped  ", "skipped: no Go", "end\n0 passed, 0 failed, 1 skipped")
 
     def test_a_skipped_part_is_counted(self):
         stage = self.stage("echo skipped: no Go; echo 3 passed, 0 failed, 0 ignored")
-        self.expect(stage, 0, "partly skipped", "end\n3 passed, 0 failed, 1 skipped")
+        self.expect(stage, 1, "partly skipped", "end\n3 passed, 0 failed, 1 skipped")
 
     def test_no_failure_is_hidden(self):
         for command in ("exit 77", "echo skipped: no Go; exit 1", "echo 0 passed, 0 failed, 1 ignored",
@@ -65,34 +65,62 @@ class Stages(InFolder):
             self.expect(stage, 1, f"--- name\n{failure}\n1\n2\n3\n4\n5\nend\n")
         self.expect(self.stage("seq 100; exit 1"), 1, "--- name\n95\n", "100\nend\n")
 
-    def script(self, lines):
-        return ["bash", "-uc", f'. "$0"; begin_stages "$1"; {lines}; end_stages end', ROOT / "scripts/stages", self.folder]
+    def listed(self, stages, before=":"):
+        script = f'. "$0"; begin_stages "$1"; cd "$1"; {before}; run_list "$2"; end_stages end'
+        return ["bash", "-uc", script, ROOT / "scripts/stages", self.folder, stages]
 
-    def test_a_stage_that_hangs_fails_however_late_it_starts(self):
-        for start in ("stage", "SECONDS=9000; stage", "SECONDS=97; stage_before 100", "beside lane stage"):
-            hang = "sh -c 'echo skipped: no Go; sleep 600'"
-            self.expect(self.script(f"{start} name 3 {hang}; rejoin"), 1, "FAILED (longer than 3 s)", "end\n0 passed, 1 failed")
+    def test_a_stage_that_hangs_fails(self):
+        self.expect(self.listed("main name echo skipped: no Go; sleep 600", "stage_seconds_max=3"), 1,
+                    "FAILED (longer than 3 s)", "end\n0 passed, 1 failed")
 
-    def test_a_stage_that_is_too_late_does_not_start(self):
-        self.expect(self.script("stage_before 0 name 60 false"), 0, "out of time", "end\n0 passed, 0 failed, 1 skipped")
+    def test_every_stage_runs_however_late_and_after_a_failure(self):
+        stages = "main one false | true\nmain two true\n\n# a comment\nidle three true"
+        self.expect(self.listed(stages, "SECONDS=90000"), 1, "end\n2 passed, 1 failed, 0 skipped")
 
-    def test_the_main_stages_are_never_skipped_for_time(self):
-        always = re.findall(r"^ *(?:beside \S+ )?stage (\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
-        for name in ("test", "slow", "properties", "sim", "quorum", "mutants", "contract", "upgrade", "proxies", "gray",
-                     "clients", "chart", "redis", "redis-timed", "guide"):
-            self.assertIn(name, always)
+    def test_lanes_run_side_by_side_and_paragraphs_in_order(self):
+        stages = "main one read <pipe\nidle two echo >pipe; sleep 0.2; touch file\n\nmain three test -e file"
+        self.expect(self.listed(stages, "mkfifo pipe"), 0, "end\n3 passed")
+
+    def test_no_old_binary_is_tested_after_a_failed_build(self):
+        self.expect(self.listed("main build false\n\nmain two true"), 1, "end\n0 passed, 1 failed")
 
     def test_a_killed_lane_fails_the_run(self):
-        lines = "die() { kill -9 $BASHPID; }; beside one die; beside two stage name 60 true; rejoin two; rejoin"
+        stages = "side one kill -9 $(cut -d ' ' -f 4 /proc/$PPID/stat)\nmain two true"
         for overlap in ("yes", "no"):
-            self.expect(self.script(f"SIDELOCK_CI_OVERLAP={overlap}; {lines}"), 1, "lane-one", "end\n1 passed, 1 failed")
+            self.expect(self.listed(stages, f"SIDELOCK_CI_OVERLAP={overlap}"), 1, "lane-side", "end\n1 passed, 1 failed")
 
-    def test_limits_are_longer_until_a_complete_run_has_passed_with_these_tools(self):
-        for tools, stage, code, extra in [("old", "stage name 60 false", 1, 9), ("old", "stage_before 0 name 60 true", 0, 9),
-                                          ("old", "stage name 1 sleep 2", 0, 9), ("old", "stage name 60 true", 0, 0),
-                                          ("new", "stage name 60 true", 0, 9)]:
-            lines = f"tool_versions() {{ echo {tools}; }}; allow_for_installing 9; echo extra=$extra_seconds; {stage}"
-            self.expect(self.script(lines), code, f"extra={extra}")
+
+class Lists(InFolder):
+    """The real lists of CI. Their stages only print their names."""
+
+    def stages(self, *arguments, code=0):
+        self.write(".ci/run", (ROOT / ".ci/run").read_text())
+        self.write("scripts/env", f"SIDELOCK_CACHE={self.folder}")
+        self.write("scripts/stages", f'. "{ROOT}/scripts/stages"; limit_build_cache() {{ :; }}; stage() {{ echo "runs $1"; }}')
+        return re.findall("runs (.*)", self.expect([self.folder / ".ci/run", *arguments], code))
+
+    def test_the_main_stages_always_run_and_the_full_run_adds_to_them(self):
+        always, full = self.stages(), self.stages("full")
+        main = {"test", "slow", "lint", "clippy", "properties", "sim", "quorum", "mutants", "compat", "upgrade", "contract",
+                "clients", "chart", "redis", "redis-timed", "guide", "proxies"}
+        self.assertLess(main, set(always))
+        self.assertLess({*always, "gray", "k8s"}, set(full))
+        self.assertCountEqual(full, set(full))
+
+    def test_single_stages_get_what_they_need(self):
+        self.assertEqual(self.stages("sim"), ["setup", "sim"])
+        self.assertEqual(self.stages("gray", "redis"), ["setup", "build", "redis", "gray"])
+        self.assertEqual(self.stages("sim", "unknown", code=64), [])
+
+
+class Mutants(InFolder):
+    def test_a_mutant_is_found_only_if_its_seed_passes_without_it(self):
+        self.write("cargo", f"""#!/bin/sh\necho '"executable":"{self.folder}/deps/sim-0"'\n""")
+        for failing_seed, code, text in [(8, 0, "found by seed 7"), (7, 1, "FAILS WITHOUT THE MUTANT TOO")]:
+            self.write("deps/sim-0", f"""#!/bin/sh
+                [ -n "$SIDELOCK_MUTANT" ] || [ $SIDELOCK_SEED = {failing_seed} ] || exec echo 'test result: ok. 1 passed'
+                echo 'seed 7 failed'; echo 'test result: FAILED'; exit 101\n""")
+            self.expect([ROOT / "scripts/simulation/mutants", "NotSentAgain"], code, text)
 
 
 class Paths(unittest.TestCase):
@@ -148,7 +176,8 @@ class Builds(InFolder):
         self.shell(name, "cargo generate-lockfile --offline")
 
     def shell(self, name, command, *texts):
-        self.expect(["env", "-C", self.folder / name, f"CARGO_BUILD_BUILD_DIR={self.folder}/cache", "bash", "-c", command], 0, *texts)
+        self.expect(["env", "-C", self.folder / name, f"CARGO_BUILD_BUILD_DIR={self.folder}/cache", "SIDELOCK_TEST_BUILD=",
+                     "bash", "-c", command], 0, *texts)
 
     def test_checkouts_that_share_a_cache_get_their_own_binaries(self):
         self.checkout("first")

@@ -41,9 +41,9 @@ def go(sources, environment, folder):
 def java(sources, environment, folder):
     classes = {name: re.search(r"(?m)^(?:\w+ )*class (\w+)", text)[1] for name, text in sources.items()}
     paths = write({classes[name]: text for name, text in sources.items()}, environment / folder, "{}.java")
-    call(environment, "javac", "-cp", "client.jar", "-d", folder, *paths.values())
+    call(environment, "javac", "-J-XX:TieredStopAtLevel=1", "-cp", "client.jar", "-d", folder, *paths.values())
     classes["conformance"] = "dev.sidelock.Conformance"
-    return {name: f"java -cp {environment}/client.jar:{environment}/{folder} {main}" for name, main in classes.items()}
+    return {name: f"java -XX:TieredStopAtLevel=1 -cp {environment}/client.jar:{environment}/{folder} {main}" for name, main in classes.items()}
 
 
 def typescript(sources, environment, folder):

@@ -58,13 +58,13 @@ fn all_properties_hold_when_a_sidecar_restarts() {
 
 #[test]
 #[ignore = "slow: half a minute of two cores"]
-fn all_properties_hold_when_a_leader_is_elected() {
+fn all_properties_hold_in_the_large_model_with_an_election() {
     check(Config::with_an_election());
 }
 
 #[test]
 #[ignore = "slow: a minute of two cores"]
-fn all_properties_hold_for_longer() {
+fn all_properties_hold_in_the_large_model_with_more_time() {
     check(Config {
         name: "longer",
         cluster_ticks_max: 4,

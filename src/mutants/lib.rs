@@ -3,6 +3,7 @@
 //! The environment variable `SIDELOCK_MUTANT` names the active one. Without the feature `mutants`, [`is_active`] is
 //! always false at compile time.
 
+/// Only scripts/simulation/mutants reads the text after `by`: the test program, and the test or seed that must find the mutant.
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])+ $name:ident by $test:literal,)+) => {
         /// A deliberate bug: the program breaks one rule, at one place in the code.
@@ -10,11 +11,6 @@ macro_rules! mutants {
         pub enum Mutant {
             $($(#[doc = $doc])+ $name,)+
         }
-
-        /// The name of each mutant, its description, and the test target (and test or seed) that must find it.
-        pub const MUTANTS: &[(&str, &str, &str)] = &[
-            $((stringify!($name), concat!($($doc),+), $test),)+
-        ];
 
         impl Mutant {
             #[cfg(feature = "mutants")]
@@ -180,6 +176,8 @@ mutants! {
     RestoredSlotsOpen by "rules a_restored_cluster_serves_no_slot_at_first",
     /// A sidecar calls a claim unknown although a cluster that may have it does not answer.
     SilentClusterIgnored by "fleet a_claim_at_a_silent_cluster_is_not_unknown",
+    /// An attempt that has left its id free answers for the id, although a cluster with a later claim is silent.
+    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee",
     // Queues.
     /// The waiting claims of an expired session stay in the queue.
     EndedSessionStaysQueued by "model",
@@ -343,6 +341,8 @@ mutants! {
     QueryPassesRelease by "lock_manager later_requests_stay_behind_a_release_that_does_not_wait",
     /// A drain returns delegated locks that are in use.
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
+    /// A sidecar without a quorum confirms the tokens of its own claims, although an operator may have broken their locks.
+    TokenConfirmedWithoutQuorum by "quorum",
     /// The sidecar calls a local read linearizable although the lock is recalled.
     StaleReadLinearizable by "lock_manager a_recalled_lock_is_not_read_locally",
 

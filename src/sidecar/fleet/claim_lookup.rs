@@ -1,4 +1,4 @@
-//! Finds the one cluster that a claim id refers to. An id that fits claims of several clusters is refused.
+//! Asks the clusters which of them a claim id refers to. An id that fits claims of several clusters is refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,18 +6,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 
+use super::cluster_choice::{self, ClaimRead, uses_id};
 use super::fan_out::Answers;
 use super::members::Member;
 use super::router::FleetSidecar;
-use crate::service::{ClaimError, ClaimView, SidecarMode, Unavailable};
-use sidelock_mutants::{self as mutants, Mutant};
+use crate::service::ClaimError;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::ClaimId;
 
 /// In a larger fleet, only the clusters in use are asked about a new id. Otherwise each sidecar would connect to all.
 const ID_CHECK_CLUSTERS_MAX: usize = 16;
-
-type ClaimRead = Result<ClaimView, ClaimError>;
 
 impl FleetSidecar {
     /// The driver for requests about an existing claim. Any sidecar can use a durable claim, so the clusters are asked for it.
@@ -32,48 +30,21 @@ impl FleetSidecar {
             return Ok(member);
         }
         let members = self.all_members();
-        let is_enough = |answers: &Answers<ClaimRead>| {
-            answers
-                .iter()
-                .any(|(_, it)| matches!(it, Some(Ok(claim)) if uses_id(claim)))
-        };
         let answers = self.fan_out(
             members.clone(),
             |member| read_claim(member, id),
-            is_enough,
+            |answers| cluster_choice::is_conclusive(answers),
             self.lookup_grace(),
         );
-        let answers = answers.await;
-        let is_conclusive = is_enough(&answers) || ignores_silent_clusters();
-        let (mut live, mut others, mut refusal) = (Vec::new(), Vec::new(), None);
-        for (member, answer) in answers {
-            match answer {
-                None | Some(Err(ClaimError::NotFound(_))) => {}
-                Some(Ok(claim)) if !claim.is_durable => {}
-                Some(Err(ClaimError::Unavailable(
-                    error @ (Unavailable::Moved { .. } | Unavailable::Forbidden(_)),
-                ))) => refusal = Some(error),
-                Some(Err(ClaimError::Unavailable(_))) if is_conclusive => {}
-                Some(Err(outage @ ClaimError::Unavailable(_))) => return Err(outage),
-                Some(Ok(claim)) if !claim.state.has_ended() => live.push(member),
-                Some(ended) => others.push((ended.ok().as_ref().map(rank_of_ended), member)),
-            }
-        }
-        let last = others.into_iter().max_by_key(|(rank, _)| *rank);
-        if let Some(member) = self.at_most_one(live)?.or(last.map(|(_, member)| member)) {
+        if let Some(member) = self.at_most_one(cluster_choice::clusters_of_claim(answers.await)?)? {
             return Ok(member);
         }
-        match refusal {
-            Some(error) => Err(error.into()),
-            None => {
-                // Only the driver that has refused a claim knows that its id is not mistyped.
-                let has_refused = |it: &&Arc<Member>| it.driver.step(|it, _| it.has_refused(id));
-                let refused = members.iter().find(has_refused);
-                Ok(self
-                    .member_with(id)
-                    .unwrap_or_else(|| refused.unwrap_or(self.home()).clone()))
-            }
-        }
+        // Only the driver that has refused a claim knows that its id is not mistyped.
+        let has_refused = |it: &&Arc<Member>| it.driver.step(|it, _| it.has_refused(id));
+        let refused = members.iter().find(has_refused);
+        Ok(self
+            .member_with(id)
+            .unwrap_or_else(|| refused.unwrap_or(self.home()).clone()))
     }
 
     /// The clusters that get the request for a durable claim first, last first, because they may know the id. Each answers for its
@@ -102,13 +73,7 @@ impl FleetSidecar {
             |_: &Answers<ClaimRead>| true,
             self.lookup_grace(),
         );
-        let known = answers.await.into_iter().filter_map(|(member, answer)| {
-            let claim = answer?.ok().filter(|claim| claim.is_durable)?;
-            Some((uses_id(&claim), member))
-        });
-        let mut known: Vec<_> = known.collect();
-        known.sort_by_key(|(uses_id, _)| *uses_id);
-        let known = known.into_iter().map(|(_, member)| member);
+        let known = cluster_choice::earlier_users(answers.await);
         std::iter::once(next).chain(known).collect()
     }
 
@@ -165,21 +130,6 @@ async fn read_claim(member: Arc<Member>, id: &ClaimId) -> ClaimRead {
     member.driver.claim_view(id, None, Duration::ZERO).await
 }
 
-/// Whether this is a durable claim whose id no other claim may have. Only then can a request do without the other clusters.
-fn uses_id(claim: &ClaimView) -> bool {
-    claim.is_durable && !claim.is_id_free
-}
-
-/// The ended claim with the highest rank answers. A driver without a quorum reports only its own attempt, so its cluster may
-/// have a later claim.
-fn rank_of_ended(claim: &ClaimView) -> (bool, bool, u64) {
-    (
-        uses_id(claim),
-        claim.mode != SidecarMode::Normal,
-        claim.revision,
-    )
-}
-
 /// The id of a claim that this program has made names its slot, as in `0123abcd.511`.
 fn slot_in_id(id: &ClaimId) -> Option<HashSlot> {
     let (_, slot) = id.as_str().rsplit_once('.')?;
@@ -190,9 +140,4 @@ fn slot_in_id(id: &ClaimId) -> Option<HashSlot> {
 fn looks_generated(id: &ClaimId) -> bool {
     let (random, _) = id.as_str().rsplit_once('.').unwrap_or_default();
     random.len() == 32 && random.bytes().all(|it| it.is_ascii_hexdigit())
-}
-
-/// The claim may be at the cluster that does not answer.
-fn ignores_silent_clusters() -> bool {
-    mutants::is_active(Mutant::SilentClusterIgnored)
 }

@@ -5,6 +5,7 @@
 //! only driver.
 
 mod claim_lookup;
+pub mod cluster_choice;
 mod fan_out;
 pub mod members;
 mod merged_lists;

@@ -67,6 +67,22 @@ impl LocalReads<'_> {
         })
     }
 
+    /// Always `None`, because only the cluster knows whether an operator has broken the lock. The rest is the mutant.
+    pub fn verify_without_quorum(&self, query: &AnyQuery) -> Option<ReadResult<AnyOutput>> {
+        if !mutants::is_active(Mutant::TokenConfirmedWithoutQuorum) {
+            return None;
+        }
+        let VerifyToken { name, token } = query.get()?;
+        self.session.safe_deadline(self.now)?;
+        self.holders(name).find(|(_, _, held)| held == token)?;
+        let status = TokenStatus {
+            is_current: true,
+            is_held: true,
+            newest_token: Some(*token),
+        };
+        Some(ReadResult::current(AnyOutput::new::<VerifyToken>(status)))
+    }
+
     /// A lock that claims of this sidecar hold, as far as the sidecar knows. Others may wait for it.
     pub fn own_lock_view(&self, name: &LockName) -> Option<ReadResult<LockView>> {
         self.session.safe_deadline(self.now)?;

@@ -50,6 +50,11 @@ const FREQUENT: &[&str] = &[
     "unblocked_waiters",
     "reads_at_nodes",
     "reads_at_sidecars",
+    "breaks_forced",
+    "breaks_requested",
+    "claims_broken",
+    "policies_checked",
+    "refusals_by_policies",
 ];
 /// Events that must happen in at least one run.
 const OCCASIONAL: &[&str] = &[
@@ -62,6 +67,9 @@ const OCCASIONAL: &[&str] = &[
     "replies_held",
     "reads_at_deposed_leaders",
     "resumed_claims",
+    "drains_with_holders",
+    "sessions_closed",
+    "claims_resumed_after_drains",
     "snapshots_sent",
     "updates_refused",
     "lost_without_tokens",
@@ -79,6 +87,9 @@ const FLEET: &[&str] = &[
     "claims_over_two_clusters",
     "claims_sent_on",
     "claims_adopted",
+    "ids_reused_at_other_clusters",
+    "lookups_without_a_cluster",
+    "releases_checked",
     "grants_beside_a_stopped_cluster",
 ];
 

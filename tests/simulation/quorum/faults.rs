@@ -78,6 +78,7 @@ pub const FAULTS: &[(&str, Fault)] = &[
     ("pause_pod", pause_pod),
     ("restart_pod", restart_pod),
     ("replace_pod", replace_pod),
+    ("drain_pod", World::drain_pod),
 ];
 
 /// The faults of runs that check only liveness. Some are repeated, so that they come more often.
@@ -101,6 +102,16 @@ const NODE_FAULTS: &[Fault] = &[
     World::change_rules,
     World::change_rules,
     World::forget_rules,
+];
+
+/// Some runs have these faults on top of the others.
+const POD_FAULTS: &[Fault] = &[
+    isolate_pod,
+    isolate_pod,
+    isolate_pod,
+    pause_pod,
+    restart_pod,
+    World::drain_pod,
 ];
 
 impl Faults {
@@ -203,6 +214,12 @@ impl World {
         NODE_FAULTS[self.rng.random_range(0..NODE_FAULTS.len())](self);
     }
 
+    pub fn inject_pod_fault(&mut self) {
+        let number = self.rng.random_range(0..POD_FAULTS.len());
+        transcript::record(self.now_us, format_args!("pod fault {number}"));
+        POD_FAULTS[number](self);
+    }
+
     /// Takes the steps of faults that are due.
     pub fn continue_faults(&mut self) {
         let now = self.now_us;
@@ -251,14 +268,16 @@ impl World {
         leader.unwrap_or_else(|| self.random_node())
     }
 
-    pub fn raise_table_version(&mut self, version: u32) {
+    /// An operator sends a command to the leader. It may fail.
+    pub fn propose(&mut self, command: Command) {
         let leader = self.leader_or_random_node();
         self.nodes[leader].spawn_request(async move |group| {
-            group
-                .propose(vec![Command::SetTableVersion(version)])
-                .await
-                .ok();
+            group.propose(vec![command]).await.ok();
         });
+    }
+
+    pub fn raise_table_version(&mut self, version: u32) {
+        self.propose(Command::SetTableVersion(version));
     }
 
     pub fn kill(&mut self, node: usize, down_us: u64) {
@@ -492,7 +511,7 @@ fn replace_pod(world: &mut World) {
 }
 
 /// Returns how many granted claims the new process has resumed. With a `seed`, it starts without saved state.
-fn restart_process(world: &mut World, pod: usize, seed: Option<[u8; 32]>) -> usize {
+pub fn restart_process(world: &mut World, pod: usize, seed: Option<[u8; 32]>) -> usize {
     let links = world.pods[pod].links.clone().into_iter().enumerate();
     for (node, link) in links {
         if let Some(number) = link.stream {

@@ -8,6 +8,7 @@ mod apps;
 mod connections;
 pub mod coverage;
 mod disk;
+mod drain;
 mod faults;
 mod fleet;
 mod gray;
@@ -23,6 +24,7 @@ mod network;
 mod node;
 mod node_settings;
 mod pod;
+mod policies;
 mod raft_network;
 use sidelock_testkit::sidecar::random_claims;
 mod randomness;
@@ -43,7 +45,7 @@ use apps::workload::Workload;
 use coverage::Coverage;
 use faults::FAULTS;
 use fleet::FleetWorld;
-use world::{STEP_US, World};
+use world::World;
 
 /// Duration of the phase with faults, in microseconds.
 const FAULT_PHASE_US: u64 = 40_000_000;
@@ -57,6 +59,11 @@ const FAULT_INTERVAL_US: u64 = 1_500_000;
 /// The same two times for runs that check only liveness.
 const SHORT_FAULT_PHASE_US: u64 = 6_000_000;
 const DENSE_FAULT_INTERVAL_US: u64 = 150_000;
+
+/// Average times between two changes by an operator. As one fault among many, changes of the members are too rare for a cluster
+/// to grow and shrink within one run.
+const MEMBER_CHANGE_US: u64 = 6_000_000;
+const POLICY_CHANGE_US: u64 = 2_500_000;
 
 pub fn fault_names() -> Vec<&'static str> {
     FAULTS.iter().map(|(name, _)| *name).collect()
@@ -82,27 +89,38 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
     world.form_cluster();
     world.reach_table_version(table_version);
     let end = world.now_us + FAULT_PHASE_US;
-    let mut workload = Workload::random(&mut world.rng);
+    // Most faults hit nodes. In every fifth run, pods fail often too, and operators break more locks.
+    let has_failing_pods = seed % 5 == 1;
+    let break_share = if has_failing_pods { 0.9 } else { 0.2 };
+    let mut workload = Workload::random(&mut world.rng, break_share);
+    let has_policies = world.rng.random_bool(0.4);
     while world.now_us < end {
-        if world.rng.random_range(0..ACTIVITY_CHANGE_US / STEP_US) == 0 {
-            workload = Workload::random(&mut world.rng);
+        if world.is_due(ACTIVITY_CHANGE_US) {
+            workload = Workload::random(&mut world.rng, break_share);
         }
-        if world
-            .rng
-            .random_range(0..workload.app_interval_us / STEP_US)
-            == 0
-        {
+        if world.is_due(workload.app_interval_us) {
             world.start_random_app(&workload);
         }
-        if world.rng.random_range(0..FAULT_INTERVAL_US / STEP_US) == 0 {
+        if world.is_due(FAULT_INTERVAL_US) {
             world.inject_fault();
         }
-        if world
-            .rng
-            .random_range(0..workload.read_interval_us / STEP_US)
-            == 0
-        {
+        if has_failing_pods && world.is_due(2 * FAULT_INTERVAL_US) {
+            world.inject_pod_fault();
+        }
+        if world.is_due(workload.read_interval_us) {
             world.read_lock();
+        }
+        if workload
+            .break_interval_us
+            .is_some_and(|it| world.is_due(it))
+        {
+            world.start_breaker();
+        }
+        if has_policies && world.is_due(POLICY_CHANGE_US) {
+            world.change_policy();
+        }
+        if nodes > 3 && world.is_due(MEMBER_CHANGE_US) {
+            world.change_members();
         }
         world.write_backup();
         world.restart_nodes();
@@ -125,7 +143,7 @@ pub fn run_liveness_seed(seed: u64) -> (Coverage, (u64, u64)) {
     world.form_cluster();
     let end = world.now_us + SHORT_FAULT_PHASE_US;
     while world.now_us < end {
-        if world.rng.random_range(0..DENSE_FAULT_INTERVAL_US / STEP_US) == 0 {
+        if world.is_due(DENSE_FAULT_INTERVAL_US) {
             world.inject_node_fault();
         }
         world.restart_nodes();

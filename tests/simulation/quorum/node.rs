@@ -464,7 +464,7 @@ async fn run(parts: ProcessParts) -> String {
     let (table, tasks) = ReplicatedTable::start(
         group.clone(),
         parts.clock,
-        false,
+        true,
         Arc::default(),
         applied_times,
     );

@@ -12,8 +12,10 @@ use sidelock::sidecar::cluster_client::cluster_identity::{
 };
 use sidelock::sidecar::cluster_client::codec;
 use sidelock::sidecar::cluster_client::frame::OutgoingFrame;
+use sidelock::sidecar::cluster_client::policy_copy::PolicyCopy;
 use sidelock::sidecar::ids::{CallerId, StreamRef};
 use sidelock::sidecar::lock_manager::state::{CallerResponse, LockManager, LockManagerConfig};
+use sidelock::sidecar::policies::Policies;
 use sidelock::sidecar::recovery::record::SavedState;
 use sidelock::sidecar::recovery::record_codec;
 use sidelock::sidecar::service::{ClaimAnswer, ClaimError, ClaimState, Unavailable};
@@ -23,6 +25,7 @@ use sidelock::table::team::Team;
 use sidelock::wire::convert::fleet::FleetView;
 use sidelock::wire::v1;
 
+use crate::drain::Drain;
 use crate::invariants::read_only::ReadOnlyCheck;
 use crate::node::{ClockDrift, StreamId};
 use crate::settings::lock_manager_config;
@@ -51,6 +54,10 @@ pub struct Pod {
     pub responses: BTreeMap<(u64, CallerId), CallerResponse>,
     /// News about other clusters of the fleet.
     pub fleet_news: Vec<FleetNews>,
+    pub policies: Policies,
+    policy_copy: PolicyCopy,
+    /// Set while the process stops in order.
+    pub drain: Option<Drain>,
     read_only_check: ReadOnlyCheck,
 }
 
@@ -100,6 +107,9 @@ impl Pod {
             process: 0,
             responses: BTreeMap::new(),
             fleet_news: Vec::new(),
+            policies: Policies::default(),
+            policy_copy: PolicyCopy::default(),
+            drain: None,
             read_only_check: ReadOnlyCheck::default(),
         }
     }
@@ -199,6 +209,14 @@ impl Pod {
                 self.manager.add_stream(now, stream);
             }
             let mut frame = codec::decode(frame).expect("our own frame");
+            match self.policy_copy.update(&mut frame) {
+                Ok(Some(policies)) => self.policies.replace(policies),
+                Ok(None) => {}
+                Err(_other_base) => {
+                    self.remove_stream(now_us, id.node);
+                    continue;
+                }
+            }
             let view = frame.fleet.take();
             self.fleet_news.extend(view.map(FleetNews::View));
             self.manager.advance(now);
@@ -211,8 +229,16 @@ impl Pod {
         for node in 0..self.links.len() {
             while let Some(number) = self.links[node].stream
                 && let stream = (StreamRef { node, number })
-                && let Some(frame) = self.next_frame(now, stream)
+                && let Some(mut frame) = self.next_frame(now, stream)
             {
+                frame.policy_subscription =
+                    frame
+                        .open_session
+                        .is_some()
+                        .then(|| v1::PolicySubscription {
+                            shared_prefixes: self.config.name_prefix.shared().to_vec(),
+                            digest: self.policy_copy.digest(),
+                        });
                 self.save_records();
                 let frame = codec::encode(&frame, self.links[node].raft_id);
                 let frame = self.cluster_identity.address(frame);
@@ -298,6 +324,7 @@ impl Pod {
         self.inbox.clear();
         self.collect_responses();
         self.process += 1;
+        (self.policies, self.policy_copy, self.drain) = Default::default();
         self.save_records();
         let now = self.clock(now_us);
         let saved = std::mem::take(&mut self.saved);

@@ -46,7 +46,7 @@ impl World {
             .map(|pod| pod.manager.mode(pod.clock(self.now_us)));
         let attached = self.pods.iter().all(|pod| {
             let view = pod.manager.mode_view(pod.clock(self.now_us));
-            view.sessions[0].session_id.is_some()
+            view.sessions[0].session_id.is_some() && pod.drain.is_none()
         });
         attached && modes.all(|mode| mode == SidecarMode::Normal)
     }

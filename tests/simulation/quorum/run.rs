@@ -1,6 +1,6 @@
 //! Runs many seeds on all processors. Each seed has a process of its own, so that it gives the same result alone.
 //! SIDELOCK_SEED is the first seed, SIDELOCK_SEEDS their number. `make sim` runs more seeds than the tests. With
-//! SIDELOCK_KEEP_GOING=1, a failure does not stop the other seeds.
+//! SIDELOCK_KEEP_GOING=1, a failure does not stop the other seeds. SIDELOCK_JOBS is the number of seeds at a time.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -165,7 +165,7 @@ fn run_seeds(test: &str, seeds: u64) -> Coverage {
     };
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
-        for _ in 0..processors {
+        for _ in 0..number_from_env("SIDELOCK_JOBS", processors as u64) {
             scope.spawn(run_seeds);
         }
     });

@@ -22,7 +22,7 @@ impl World {
             .filter(|_| table_version >= Feature::Teams.since());
         let shared: Vec<_> = shared.map(str::to_owned).collect();
         let rules = format!(
-            "rules: [{{identities: ['system:serviceaccount:*'], own_namespace: true, prefixes: {shared:?}, may: [read, claim]}}]"
+            "rules: [{{identities: ['system:serviceaccount:*'], own_namespace: true, prefixes: {shared:?}, may: [read, claim, break]}}]"
         );
         let rules = WatchedFile::load(Vec::new(), move |_| AccessRules::parse(rules.as_bytes()));
         let access = AccessControl {

@@ -16,9 +16,11 @@ use tonic::Status;
 use crate::apps::Apps;
 use crate::connections::Connections;
 use crate::coverage::Coverage;
+use crate::drain::Drain;
 use crate::faults::Faults;
 use crate::guarded_data::GuardedData;
 use crate::invariants::answers::Answer;
+use crate::invariants::policies::PolicyCheck;
 use crate::invariants::waiters::{UnblockedWaiters, WaiterCheck};
 use crate::invariants::{agreement, leadership, leftovers, sessions, votes};
 use crate::liveness::PossibleVoters;
@@ -80,6 +82,7 @@ pub struct World {
     pub checks_progress: bool,
     pub connections: Connections,
     unblocked_waiters: UnblockedWaiters,
+    policy_check: PolicyCheck,
     pub leader: Option<usize>,
     /// The index of the last log entry that any node has applied so far.
     greatest_applied_index: u64,
@@ -90,13 +93,16 @@ pub struct World {
 }
 
 impl World {
-    /// A new cluster of these nodes. The first three are members.
+    /// A new cluster of these nodes. The first three are members, and for half of the seeds all.
     pub fn new(cluster_id: &str, count: usize, seed: u64) -> Self {
         let drift_max = match seed % 8 {
             7 => EXCESSIVE_DRIFT_PPM_MAX,
             _ => DRIFT_PPM_MAX,
         };
         let mut world = Self::stopped(cluster_id, count, seed, drift_max);
+        if seed % 12 >= 6 {
+            world.founders = count;
+        }
         if seed.is_multiple_of(2) {
             world.use_tls();
         }
@@ -160,6 +166,7 @@ impl World {
             checks_progress: false,
             connections: Connections::default(),
             unblocked_waiters: UnblockedWaiters::default(),
+            policy_check: PolicyCheck::default(),
             leader: None,
             greatest_applied_index: 0,
             expired_claims: 0,
@@ -186,13 +193,17 @@ impl World {
         self.nodes[node].start(self.now_us, first_members);
     }
 
-    /// The number of the last applied entry and the lock table of the node that has applied most. `None` if all nodes know
-    /// less than before, as after a restart.
+    /// Reads the lock table of the node that has applied most. `None` if all nodes know less than before, as after a restart.
     pub fn newest_table<R>(&self, read: impl FnOnce(&Table) -> R) -> Option<R> {
         let applied = |node: &&Node| node.table(|_, index| index);
         let newest = self.nodes.iter().max_by_key(applied)?;
         let is_current = applied(&newest) >= Some(self.greatest_applied_index);
         is_current.then(|| newest.table(|table, _| read(table)))?
+    }
+
+    /// True once in `interval_us` on average, if it is called in each step.
+    pub fn is_due(&mut self, interval_us: u64) -> bool {
+        self.rng.random_range(0..interval_us / STEP_US) == 0
     }
 
     pub fn crash(&mut self, node: usize) {
@@ -221,6 +232,7 @@ impl World {
                 for (stream, frame) in sent {
                     self.send(stream, frame);
                 }
+                self.continue_drain(pod);
             }
         }
         self.run_apps();
@@ -296,6 +308,7 @@ impl World {
         }
         if self.steps.is_multiple_of(COMPARE_EVERY) {
             self.compare_tables();
+            self.check_policies();
         }
     }
 
@@ -303,6 +316,9 @@ impl World {
     fn check_progress(&mut self) {
         let now = self.now_us;
         self.update_connections();
+        self.model
+            .breaks
+            .end_unanswered(now, self.connections.all_served_since());
         self.model.expire(now, |claim| {
             let is_due = leftovers::deadline(claim, &self.connections) < now
                 || leftovers::is_given_back(claim, &self.pods[claim.pod].manager);
@@ -335,6 +351,16 @@ impl World {
             .add("unblocked_waiters", self.unblocked_waiters.count());
     }
 
+    fn check_policies(&mut self) {
+        let (now, mut check) = (self.now_us, std::mem::take(&mut self.policy_check));
+        let checked =
+            self.newest_table(|table| check.run(now, table, &self.pods, &self.connections));
+        let checked = checked.unwrap_or(Ok(0));
+        let pods = checked.unwrap_or_else(|broken| panic!("at {now}: {broken}"));
+        self.coverage.add("policies_checked", pods);
+        self.policy_check = check;
+    }
+
     /// A sidecar verifies the token of a delegated lock by itself, which rests on its clock. So do the safe times in the model.
     pub fn check_answers(&mut self) {
         for answer in self.answers.iter().filter(|_| self.clocks_in_bounds) {
@@ -349,7 +375,9 @@ impl World {
     fn check_sessions(&mut self) {
         // The sessions of the old cluster end with its last renewal.
         let pods = self.pods.iter();
-        let pods = pods.filter(|pod| self.follows_cluster(pod.number));
+        let pods = pods.filter(|pod| {
+            self.follows_cluster(pod.number) && !pod.drain.is_some_and(Drain::closes_session)
+        });
         let relied_on = pods.filter_map(|pod| {
             let session = sessions::relied_on(&pod.manager, pod.clock(self.now_us))?;
             Some((pod.number, session))

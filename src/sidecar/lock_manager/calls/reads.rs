@@ -27,6 +27,9 @@ impl Step<'_> {
         {
             return Completion::Ready(Ok(result));
         }
+        if is_quorum_lost && let Some(result) = self.local_reads().verify_without_quorum(&query) {
+            return Completion::Ready(Ok(result));
+        }
         let has_connection = self.session.has_connection();
         if is_quorum_lost && !has_connection {
             let cached = self.read_cached(&query, consistency);

@@ -54,8 +54,6 @@ pub struct Claimant {
     has_value_for_grant: bool,
     /// What may be left of the claim if its request fails.
     after_failure: Remainder,
-    /// Whether the sidecar may still be undoing an earlier request. A grant of the cluster comes after that, but a local one need not.
-    has_earlier_request: bool,
     /// The sidecar's process to which the app has an event stream.
     bound_to: Option<u64>,
 }
@@ -96,7 +94,6 @@ impl Claimant {
                 true => Remainder::Lease,
                 false => Remainder::Nothing,
             },
-            has_earlier_request: false,
             bound_to: None,
             plan,
         }
@@ -121,11 +118,18 @@ impl Claimant {
     fn request(&mut self, context: &mut Context<'_>) -> Call {
         self.due_at = self.give_up_at;
         context.model[self.number].is_awaited = true;
-        let (id, request) = (self.id.clone(), self.plan.request.clone());
+        let (id, mut request) = (self.id.clone(), self.plan.request.clone());
         let pod = &mut context.pods[self.pod];
-        Call::send(context.now_us, pod, CallerResponse::Claim, |it, now| {
-            it.claim(now, id, request, self.number.trace_id())
-        })
+        let allowed = pod.policies.apply(&mut request, &pod.config.name_prefix);
+        Call::send(
+            context.now_us,
+            pod,
+            CallerResponse::Claim,
+            |it, now| match allowed {
+                Ok(()) => it.claim(now, id, request, self.number.trace_id()),
+                Err(refusal) => Completion::Ready(Err(refusal)),
+            },
+        )
     }
 
     fn await_change(&mut self, context: &mut Context<'_>, revision: u64) -> Call {
@@ -272,7 +276,7 @@ impl Claimant {
         if self.is_publishing {
             context.acknowledge_value(self.number);
         }
-        if keeps_terms {
+        if keeps_terms && !context.model.has_hold_policy {
             let served_since = context.connections.all_served_since();
             let checked = self.lease.check_renewal(
                 call.sent_at..now,
@@ -320,6 +324,10 @@ impl Claimant {
         context.rely_on(self.number, &view.tokens, safe_until);
         let claim = &mut context.model[self.number];
         claim.safe_from_request_until = call.sent_at + safe_until.saturating_sub(now);
+        if let Some(token) = claim.tokens.first().filter(|_| self.plan.verifies) {
+            let own = Interest::Token(claim.locks[0].name.clone(), *token);
+            context.next_reads.push((self.pod, own));
+        }
         if std::mem::take(&mut self.has_value_for_grant) && safe_until > now {
             context.acknowledge_value(self.number);
         }
@@ -328,7 +336,7 @@ impl Claimant {
     /// Returns when the work ends.
     fn start_work(&mut self, context: &mut Context<'_>, view: &ClaimView) -> u64 {
         let now = context.now_us;
-        self.has_earlier_request &= view.granted_locally;
+        context.model[self.number].has_earlier_request &= view.granted_locally;
         context.count("local_grants", view.granted_locally);
         context.count(
             "durable_waiters_granted",
@@ -367,6 +375,15 @@ impl Claimant {
             "ids_refused_before_finalize",
             matches!(error, ClaimError::Conflict(_)),
         );
+        context.count(
+            "refusals_by_policies",
+            matches!(
+                error,
+                ClaimError::BeyondPolicy { .. }
+                    | ClaimError::TooManyClaims { .. }
+                    | ClaimError::QueueFull { .. }
+            ),
+        );
         match (self.phase, error) {
             // The response shows the grant.
             (Phase::Requesting, ClaimError::Jeopardy(_)) => self.phase = Phase::Releasing,
@@ -390,7 +407,8 @@ impl Claimant {
         self.due_at = context.now_us + pause_us;
         match self.phase {
             Phase::Requesting if self.plan.retries && self.due_at < self.give_up_at => {
-                (self.plan.retries, self.has_earlier_request) = (false, true);
+                self.plan.retries = false;
+                context.model[self.number].has_earlier_request = true;
                 context.model[self.number].is_awaited = false;
                 context.count("repeated_requests", true);
             }
@@ -419,6 +437,11 @@ impl Claimant {
             context.check(self.number, claim.check_end(context.now_us, &reason));
         }
         context.count("max_holds", is_max_hold);
+        let is_broken = reason == Some(ClaimReason::Broken);
+        if is_broken && !context.model[self.number].may_be_broken {
+            context.check(self.number, Err("a claim is broken without a break".into()));
+        }
+        context.count("claims_broken", is_broken);
         self.end(context, Remainder::Lease);
     }
 
@@ -432,9 +455,9 @@ impl Claimant {
                 let claim = &mut context.model[self.number];
                 if self.plan.request.min_hold.is_zero()
                     && !claim.tokens.is_empty()
-                    && !self.has_earlier_request
+                    && !claim.has_earlier_request
                 {
-                    claim.gone_at = context.now_us;
+                    claim.gone_at = claim.gone_at.min(context.now_us);
                 }
                 self.end(context, Remainder::MinHold);
             }

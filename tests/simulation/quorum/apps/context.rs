@@ -20,6 +20,7 @@ pub trait App {
 pub enum Interest {
     Anything,
     Lock(LockName),
+    Token(LockName, Token),
     Waiters,
 }
 

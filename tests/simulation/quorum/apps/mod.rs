@@ -1,7 +1,8 @@
 //! The apps. They call the lock manager of a pod as the HTTP API and the Redis port do, and enter what they are told into the
 //! [reference model](crate::model).
 
-mod call;
+mod breaker;
+pub mod call;
 mod claimant;
 mod context;
 pub mod plan;

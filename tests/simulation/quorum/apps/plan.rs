@@ -38,6 +38,8 @@ pub struct Plan {
     /// Whether the app renews with other leases and values, and through other sidecars.
     pub varies_renewals: bool,
     pub binds_stream: bool,
+    /// Whether the app verifies its token after the grant and each renewal, as its resource would before a write.
+    pub verifies: bool,
     /// Whether the app repeats its request once if the cluster is unavailable.
     pub retries: bool,
     pub deletes_after_failure: bool,
@@ -79,6 +81,7 @@ impl Plan {
             renewal_us: 20_000..600_000,
             varies_renewals: true,
             binds_stream: kind == Kind::Session && rng.random_ratio(1, 8),
+            verifies: false,
             retries: rng.random_ratio(1, 4),
             deletes_after_failure: rng.random_ratio(1, 5),
             releases: true,
@@ -108,8 +111,13 @@ impl Plan {
                     plan.request.wait = Duration::from_secs(8);
                 }
                 plan.releases = !rng.random_ratio(1, 25);
+                // A job that is stuck, and goes on renewing.
+                if workload.break_interval_us.is_some() && rng.random_ratio(1, 3) {
+                    (plan.work_us, plan.varies_renewals) = (any_scale(rng, 2_500_000, 1), false);
+                }
             }
         }
+        plan.verifies = plan.work_us > plan.renewal_us.end && rng.random_ratio(2, 3);
         plan
     }
 
@@ -133,6 +141,7 @@ impl Plan {
             renewal_us: third..third + 1,
             varies_renewals: false,
             binds_stream: false,
+            verifies: false,
             retries: false,
             deletes_after_failure: false,
             releases: true,

@@ -1,8 +1,10 @@
 //! Starts apps, and runs them in each step.
 
 use rand::Rng;
+use sidelock::sidecar::ids::CallerId;
 use sidelock::table::id::ClaimId;
 
+use super::breaker::Breaker;
 use super::claimant::Claimant;
 use super::context::{App, Context, Interest};
 use super::plan::Plan;
@@ -21,6 +23,8 @@ pub struct Apps {
     running: Vec<Box<dyn App>>,
     next_reads: Vec<(usize, Interest)>,
     last_id: u64,
+    /// The keys of each pod's responses at the start of the last step.
+    last_responses: Vec<Vec<(u64, CallerId)>>,
 }
 
 impl Apps {
@@ -89,16 +93,27 @@ impl World {
         }
     }
 
+    pub fn start_breaker(&mut self) {
+        let pod = self.rng.random_range(0..PODS);
+        if self.pods[pod].paused_until <= self.now_us
+            && self.follows_cluster(pod)
+            && let Some(breaker) = Breaker::start(&mut self.context(), pod)
+        {
+            self.apps.running.push(Box::new(breaker));
+        }
+    }
+
     pub fn run_apps(&mut self) {
         for (pod, interest) in std::mem::take(&mut self.apps.next_reads) {
             self.start_reader(pod, interest);
         }
-        // An app can collect responses for apps that have had their turn. All older ones have no caller after this step.
-        let older: Vec<Vec<_>> = self
+        // An app can collect responses for apps that have had their turn, and a fleet's apps run after these. Responses that
+        // were there before the last step have no caller.
+        let older = self
             .pods
             .iter()
-            .map(|it| it.responses.keys().copied().collect())
-            .collect();
+            .map(|it| it.responses.keys().copied().collect());
+        let older = std::mem::replace(&mut self.apps.last_responses, older.collect());
         let mut running = std::mem::take(&mut self.apps.running);
         let mut context = self.context();
         running.retain_mut(|app| app.step(&mut context));

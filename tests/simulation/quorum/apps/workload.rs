@@ -12,13 +12,16 @@ pub struct Workload {
     /// Average times between two new apps, and between two reads, in microseconds.
     pub app_interval_us: u64,
     pub read_interval_us: u64,
+    /// Most mixes have no breaks, because a break suspends the promises of the claims that it may hit.
+    pub break_interval_us: Option<u64>,
     pub kinds: &'static [Kind],
     /// The part of the apps that give up before their wait is over.
     pub impatience: f64,
 }
 
 impl Workload {
-    pub fn random(rng: &mut StdRng) -> Self {
+    /// `break_share` is the part of the mixes with breaks.
+    pub fn random(rng: &mut StdRng, break_share: f64) -> Self {
         use Kind::{Durable, Key, Session};
         let mixes: [&[Kind]; 3] = [
             &[Session],
@@ -28,6 +31,7 @@ impl Workload {
         Self {
             app_interval_us: [10_000, 20_000, 200_000][rng.random_range(0..3)],
             read_interval_us: [60_000, 300_000][rng.random_range(0..2)],
+            break_interval_us: rng.random_bool(break_share).then_some(400_000),
             kinds: mixes.choose(rng).expect("there are mixes"),
             impatience: [0.1, 0.7][rng.random_range(0..2)],
         }

@@ -3,7 +3,9 @@
 
 mod operator;
 mod operator_network;
+mod pipeline;
 mod pods;
+mod router;
 mod world;
 
 pub use world::FleetWorld;

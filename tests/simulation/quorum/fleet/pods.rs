@@ -17,7 +17,7 @@ use crate::world::PODS;
 
 impl FleetWorld {
     /// The cluster that serves a slot, as far as a sidecar knows.
-    fn route(&self, pod: usize, slot: HashSlot) -> usize {
+    pub fn route(&self, pod: usize, slot: HashSlot) -> usize {
         let owner = self.placements[pod].owner(slot);
         let number = owner.and_then(|name| cluster_number(name));
         number.unwrap_or(0)

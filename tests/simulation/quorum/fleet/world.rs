@@ -16,6 +16,7 @@ use sidelock::table::version;
 
 use super::operator::Operator;
 use super::operator_network::{OperatorNetwork, Request};
+use super::pipeline::{PIPELINE_LOCKS, Pipeline};
 use super::pods::claim_one;
 use crate::coverage::Coverage;
 use crate::guarded_data::GuardedData;
@@ -29,6 +30,7 @@ const FAULT_PHASE_US: u64 = 20_000_000;
 const FAULT_INTERVAL_US: u64 = 2_500_000;
 const MOVE_INTERVAL_US: u64 = 500_000;
 const DURABLE_APP_INTERVAL_US: u64 = 700_000;
+const PIPELINE_INTERVAL_US: u64 = 300_000;
 const INTERRUPTION_INTERVAL_US: u64 = 4_000_000;
 /// Sidecars return idle delegations after 60 s, and some of their clocks are 40 % slow.
 const SETTLE_TIMEOUT_US: u64 = 180_000_000;
@@ -54,6 +56,7 @@ pub struct FleetWorld {
     /// The cluster that an operator brings back.
     bringing_back: Option<(usize, Task)>,
     beliefs: Beliefs,
+    pipelines: Vec<Pipeline>,
 }
 
 impl FleetWorld {
@@ -80,13 +83,14 @@ impl FleetWorld {
             tasks: Vec::new(),
             bringing_back: None,
             beliefs: Beliefs::default(),
+            pipelines: Vec::new(),
         };
         fleet.share_clocks();
         fleet.form();
         fleet
     }
 
-    fn now_us(&self) -> u64 {
+    pub fn now_us(&self) -> u64 {
         self.clusters[0].now_us
     }
 
@@ -109,6 +113,18 @@ impl FleetWorld {
         self.tasks.push(Box::pin(self.operator().form_fleet()));
         while !self.tasks.is_empty() {
             self.step();
+        }
+        for (to, lock) in PIPELINE_LOCKS
+            .iter()
+            .enumerate()
+            .take(self.clusters.len())
+            .skip(1)
+        {
+            self.tasks.push(Box::pin(self.operator().move_slot(
+                HashSlot::of(lock),
+                to,
+                3_000,
+            )));
         }
         // Earlier backups do not know the fleet.
         self.forget_backups();
@@ -148,6 +164,10 @@ impl FleetWorld {
                 self.clusters[cluster].write_backup();
                 let restores = &mut self.clusters[cluster].restores;
                 restores.forget_backup_without_fleet();
+            }
+            if self.is_due(PIPELINE_INTERVAL_US) {
+                self.pipelines
+                    .push(Pipeline::new(self.clusters[0].apps.next_id()));
             }
             if self.is_due(MOVE_INTERVAL_US) {
                 self.start_move();
@@ -196,7 +216,23 @@ impl FleetWorld {
             world.step();
         }
         self.follow_moves();
+        self.run_pipelines();
         self.check_invariants();
+    }
+
+    /// A restore from a backup ends claims early, and brings old ones back.
+    fn run_pipelines(&mut self) {
+        let mut pipelines = std::mem::take(&mut self.pipelines);
+        if !self.has_quarantine() {
+            pipelines.retain_mut(|it| it.step(self));
+            self.pipelines = pipelines;
+        }
+    }
+
+    fn has_quarantine(&self) -> bool {
+        self.clusters
+            .iter()
+            .any(|it| it.restores.is_in_quarantine(it.now_us))
     }
 
     fn run_operators(&mut self) {
@@ -269,12 +305,12 @@ impl FleetWorld {
                 let pods = world.pods.iter();
                 pods.map(move |pod| (cluster * 10 + pod.number, &pod.manager, pod.clock(now)))
             });
-        let mut durable = Vec::new();
-        if self
-            .clusters
+        let mut durable: Vec<_> = self
+            .pipelines
             .iter()
-            .all(|it| !it.restores.is_in_quarantine(now))
-        {
+            .filter_map(|it| it.safe_claim(now))
+            .collect();
+        if !self.has_quarantine() {
             for world in &self.clusters {
                 durable.extend(world.model.safe_leases(now));
             }
@@ -352,7 +388,7 @@ impl FleetWorld {
             "a sidecar has no session or no quorum"
         } else if self.bringing_back.is_some() {
             "a restored cluster has not rejoined"
-        } else if in_any_cluster(|it| it.restores.is_in_quarantine(it.now_us)) {
+        } else if self.has_quarantine() {
             "a restored cluster is in quarantine"
         } else if !closed.is_empty() {
             "no cluster serves some slots"

@@ -7,6 +7,7 @@ pub mod isolation;
 pub mod leadership;
 pub mod leases;
 pub mod leftovers;
+pub mod policies;
 pub mod read_only;
 pub mod sessions;
 pub mod votes;

@@ -65,6 +65,8 @@ pub struct ModelClaim {
     pub queued_at: u64,
     /// Whether the app waits for the grant at its sidecar now.
     pub is_awaited: bool,
+    /// Whether the sidecar may still be undoing an earlier request. A grant of the cluster comes after that, but a local one need not.
+    pub has_earlier_request: bool,
     /// When the app first got a safe time, and its tokens.
     pub granted_at: u64,
     pub tokens: Vec<Token>,
@@ -80,6 +82,9 @@ pub struct ModelClaim {
     pub gone_at: u64,
     /// A restore from a backup can end the claim early, or bring it back.
     pub unknown_from: u64,
+    /// Whether an operator's break may hit the claim, and whether that would cut its safe time short.
+    pub may_be_broken: bool,
+    pub may_lose_safe_time: bool,
     pub longest_ttl: Duration,
     pub min_hold: Duration,
     values: Vec<Value>,
@@ -99,6 +104,7 @@ impl ModelClaim {
             requested_at: now,
             queued_at: NEVER,
             is_awaited: false,
+            has_earlier_request: false,
             granted_at: NEVER,
             tokens: Vec::new(),
             safe_until: 0,
@@ -108,6 +114,8 @@ impl ModelClaim {
             has_lost_pod: false,
             gone_at: NEVER,
             unknown_from: NEVER,
+            may_be_broken: false,
+            may_lose_safe_time: false,
             longest_ttl: request.ttl,
             min_hold: request.min_hold,
             values: vec![Value {
@@ -165,9 +173,18 @@ impl ModelClaim {
         }
     }
 
+    /// Without `force`, a durable claim or a key keeps the time that it was promised, but not its minimum hold.
+    pub fn expose_to_break(&mut self, now: u64, is_forced: bool) {
+        self.may_be_broken = true;
+        if is_forced || self.kind == Kind::Session || !self.min_hold.is_zero() {
+            self.may_lose_safe_time = true;
+            self.safe_until = self.safe_until.min(now);
+        }
+    }
+
     /// The app has learned that the claim has ended.
     pub fn check_end(&self, now: u64, response: &impl Debug) -> Result<(), String> {
-        match now < self.safe_until {
+        match now < self.safe_until && !self.may_be_broken {
             true => Err(format!("a claim has ended while it was safe: {response:?}")),
             false => Ok(()),
         }
@@ -187,7 +204,10 @@ impl ModelClaim {
 
     /// Whether the claim waits, or its grant is on the way to the app.
     pub fn must_be_queued(&self, at: u64) -> bool {
-        self.queued_at < at && at < self.granted_at && self.granted_at != NEVER
+        self.queued_at < at
+            && at < self.granted_at
+            && self.granted_at != NEVER
+            && !self.may_be_broken
     }
 
     /// A value whose request got no response can arrive at any later time.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sidelock::table::claim::ClaimInfo;
 use sidelock::table::id::{ClaimId, LockName, Token};
 
+use super::breaks::Breaks;
 use super::claim::{Kind, ModelClaim, NEVER, Remainder};
 use crate::invariants::belief::{Beliefs, SafeClaim};
 
@@ -45,10 +46,14 @@ pub struct Model {
     /// In the order of the grants.
     granted: Vec<ClaimNumber>,
     beliefs: Beliefs,
+    pub breaks: Breaks,
+    /// Whether a policy may have given claims a maximum hold time that their apps do not know.
+    pub has_hold_policy: bool,
 }
 
 impl Model {
-    pub fn add(&mut self, claim: ModelClaim) -> ClaimNumber {
+    pub fn add(&mut self, mut claim: ModelClaim) -> ClaimNumber {
+        self.breaks.expose(&mut claim);
         let number = ClaimNumber(self.claims.len());
         for lock in &claim.locks {
             self.by_lock
@@ -94,6 +99,9 @@ impl Model {
             self.granted.push(number);
         } else if claim.tokens != tokens {
             return Err(format!("the tokens of a claim have changed to {tokens:?}"));
+        }
+        if claim.may_lose_safe_time {
+            return Ok(());
         }
         claim.safe_until = claim.safe_until.max(safe_until);
         self.safe
@@ -155,6 +163,31 @@ impl Model {
                     (claim.has_lost_pod, claim.abandoned) = (true, None);
                     claim.abandon(now, Remainder::Lease);
                 }
+            }
+        }
+    }
+
+    /// An operator sends a break. Returns its number.
+    pub fn record_break(&mut self, now: u64, lock: &LockName, is_forced: bool) -> usize {
+        for number in self.by_lock.get(lock).into_iter().flatten() {
+            let claim = &mut self.claims[number.0];
+            if claim.may_exist(now) {
+                claim.expose_to_break(now, is_forced);
+            }
+        }
+        self.breaks.add(now, lock.clone(), is_forced)
+    }
+
+    /// The response to a break has reported the lock as free, so the holders from before its request are gone.
+    pub fn record_freed_lock(&mut self, now: u64, number: usize) {
+        let broken = self.breaks.get_mut(number);
+        for number in self.by_lock.get(&broken.lock).into_iter().flatten() {
+            let claim = &mut self.claims[number.0];
+            // The two keys of a Redis client are two claims of the table.
+            let is_one_claim =
+                !claim.has_earlier_request && (claim.kind != Kind::Key || claim.locks.len() == 1);
+            if claim.granted_at <= broken.sent_at && is_one_claim {
+                claim.gone_at = claim.gone_at.min(now);
             }
         }
     }

@@ -23,6 +23,6 @@ pub(crate) mod stored_messages;
 pub(crate) mod stored_table;
 mod text_log;
 pub mod vote_sync;
-mod wal_check;
+pub mod wal_check;
 mod wal_loss;
 mod wal_sync;

@@ -31,7 +31,7 @@ const LAST: u8 = 4;
 const SYNCED_MARK_PREFIX: &[u8; 8] = b"SLsynced";
 
 /// The blob in every write. The storage has synced all writes up to the sequence number `synced`.
-pub(crate) fn synced_mark(synced: u64) -> [u8; 16] {
+pub fn synced_mark(synced: u64) -> [u8; 16] {
     let mut mark = [0; 16];
     mark[..8].copy_from_slice(SYNCED_MARK_PREFIX);
     // Big-endian, so that a record does not end in zero bytes, which would look torn.
@@ -43,7 +43,7 @@ pub(crate) fn synced_mark(synced: u64) -> [u8; 16] {
 ///
 /// # Errors
 /// If anything else is damaged.
-pub(crate) fn check_and_truncate(dir: &Path) -> Result<(), StorageError> {
+pub fn check_and_truncate(dir: &Path) -> Result<(), StorageError> {
     let mut scan = WalScan::default();
     for path in log_files(dir)?.into_values() {
         scan.scan_file(&path)
@@ -268,7 +268,7 @@ fn sequence_numbers(record: &[u8]) -> (u64, u64) {
             synced = synced.max(u64::from_be_bytes(mark));
         }
     }
-    ((first + u64::from(count)).saturating_sub(1), synced)
+    (first.saturating_add(count.into()).saturating_sub(1), synced)
 }
 
 /// Reads the changes of a record. The tags are from RocksDB's `db/write_batch.cc` and `db/dbformat.h`.

@@ -97,6 +97,24 @@ impl<'a> Dice<'a> {
         }
     }
 
+    /// A sample in which some pieces are replaced by words of its language, or by any bytes.
+    pub fn edited(&mut self, sample: &str, words: &[&str]) -> Vec<u8> {
+        let mut bytes = sample.as_bytes().to_vec();
+        let edits_max = self.pick(&[2, 4, 64]);
+        for _ in 0..self.below(edits_max) {
+            let mut range = self.range(bytes.len());
+            if self.once_in(2) {
+                range.end = range.start;
+            }
+            let new = match self.once_in(4) {
+                true => (0..self.below(16)).map(|_| self.byte()).collect(),
+                false => self.pick(words).as_bytes().to_vec(),
+            };
+            bytes.splice(range, new);
+        }
+        bytes
+    }
+
     fn range(&mut self, len: usize) -> Range<usize> {
         let from = self.below(len.max(1));
         let to = (from + 1 + self.below(16)).min(len);

@@ -26,6 +26,27 @@ const BODIES: [&str; 6] = [
     r#"{"token":7}"#,
     r#"{"reason":"why","force":true}"#,
 ];
+const WORDS: &[&str] = &[
+    "{",
+    "}",
+    "[",
+    "]",
+    ",",
+    "null",
+    "-1",
+    "1e4",
+    "1e999",
+    "0.5",
+    "4294967296",
+    "18446744073709551615",
+    r"\u0000",
+    r"\ud800",
+    r#""durable":true,"#,
+    r#""ttl_ms":1,"#,
+    r#""min_hold_ms":1,"#,
+    r#""hold_max_ms":1,"#,
+    r#""locks":[],"#,
+];
 const ROUTES: [(&str, &str); 14] = [
     ("PUT", "/v1/claims/echo"),
     ("POST", "/v1/claims"),
@@ -97,10 +118,12 @@ fn request(dice: &mut Dice) -> Option<Request<Body>> {
     if dice.once_in(4) {
         query = mangled(dice, &query);
     }
-    let mut body = dice.pick(&BODIES).as_bytes().to_vec();
+    let sample = dice.pick(&BODIES);
+    let mut body = sample.as_bytes().to_vec();
     match dice.below(8) {
         0 => body = dice.rest().to_vec(),
-        1..=4 => {}
+        1..=3 => {}
+        4..=5 => body = dice.edited(sample, WORDS),
         _ => dice.mangle(&mut body),
     }
     let media = dice.text(&["application/json"]);

@@ -74,8 +74,8 @@ fn no_false_return_of_a_delegation_breaks_an_invariant() {
 }
 
 /// The commands of a run with honest sidecars.
-pub fn random_commands(dice: &mut Dice) -> Vec<Command> {
-    let mut leader = Leader::new(dice, true);
+pub fn random_commands(dice: &mut Dice, checks_invariants: bool) -> Vec<Command> {
+    let mut leader = Leader::new(dice, checks_invariants);
     leader.honest_returns = true;
     leader.run(dice);
     leader.log

@@ -4,6 +4,7 @@
 //! `BOLERO_RANDOM_SEED` that repeats it. With `SIDELOCK_FUZZ_SEED`, each run begins with the same inputs.
 //! `cargo bolero test -T fuzz NAME` runs one test with a coverage-guided fuzzer.
 
+mod backups;
 mod cluster_frames;
 mod dice;
 mod disk;
@@ -18,6 +19,8 @@ mod saved_records;
 mod sidecar_frames;
 mod state_dir;
 mod stored_data;
+mod wal;
+mod yaml;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -25,9 +28,15 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sidelock::platform::clock::{BootClock, Clock};
+use tempfile::TempDir;
 
 /// The size of an input. One frame uses about 20 bytes of it.
 const INPUT_BYTES_MAX: usize = 1_024;
+
+thread_local! {
+    /// For the files of one test.
+    static DIR: TempDir = TempDir::new().expect("a directory");
+}
 
 /// How long each test runs.
 fn budget() -> Duration {

@@ -11,41 +11,40 @@ use sidelock::redis::keys::keyspace::{Caller, Keyspace};
 use sidelock::redis::lua::interpreter::{self, Budget};
 use sidelock::redis::lua::script_cache::Script;
 use sidelock::redis::protocol::reply::Version;
-use sidelock::redis::protocol::request::RequestReader;
+use sidelock::redis::protocol::request::{Request, RequestError, RequestReader};
 
 use crate::dice::Dice;
 use crate::fuzz;
 
 #[test]
 fn any_bytes_are_requests_or_errors() {
+    const SAMPLE: &str = "*2\r\n$3\r\nGET\r\n$1\r\na\r\n*0\r\n*1\r\n$0\r\n\r\n";
+    const WORDS: &[&str] = &["*1\r\n", "*2\r\n", "$1\r\n", "a\r\n", "\r", "-", "9999999"];
     fuzz!(|mut dice: Dice| {
-        let mut input = Vec::new();
-        for _ in 0..dice.below(8) {
-            let text = dice.text(&[
-                "*1\r\n",
-                "*2\r\n",
-                "$1\r\n",
-                "a\r\n",
-                "*0\r\n",
-                "$0\r\n\r\n",
-            ]);
-            input.extend_from_slice(text.as_bytes());
-        }
-        if dice.once_in(2) {
-            dice.mangle(&mut input);
-        }
-        let (mut reader, mut buffer) = (RequestReader::default(), BytesMut::new());
-        for part in input.chunks(1 + dice.below(16)) {
-            buffer.extend_from_slice(part);
-            loop {
-                match reader.read(&mut buffer) {
-                    Ok(Some(request)) => assert!(!request.is_empty()),
-                    Ok(None) => break,
-                    Err(_) => return,
-                }
+        let packet_bytes = 1 + dice.below(16);
+        let input = dice.edited(SAMPLE, WORDS);
+        assert_eq!(
+            read_requests(&input, packet_bytes),
+            read_requests(&input, usize::MAX)
+        );
+    });
+}
+
+/// The requests up to the first error.
+fn read_requests(input: &[u8], packet_bytes: usize) -> (Vec<Request>, Option<RequestError>) {
+    let (mut reader, mut buffer) = (RequestReader::default(), BytesMut::new());
+    let mut requests = Vec::new();
+    for packet in input.chunks(packet_bytes) {
+        buffer.extend_from_slice(packet);
+        while let Some(result) = reader.read(&mut buffer).transpose() {
+            match result {
+                Ok(request) if request.is_empty() => panic!("an empty request"),
+                Ok(request) => requests.push(request),
+                Err(error) => return (requests, Some(error)),
             }
         }
-    });
+    }
+    (requests, None)
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn checksums(commands: &[Command]) -> Vec<u32> {
 fn record() -> Recording {
     let runs = (1..=RUNS).map(|seed| {
         let input = random_bytes(seed);
-        let commands = lock_table::random_commands(&mut Dice::new(&input));
+        let commands = lock_table::random_commands(&mut Dice::new(&input), true);
         Run {
             checksums: checksums(&commands),
             commands: Some(stored::encode_batch(&commands)),

@@ -6,14 +6,9 @@ use std::path::Path;
 
 use sidelock::sidecar::recovery::record::{SavedRecord, SavedState};
 use sidelock::sidecar::recovery::state_dir::StateDir;
-use tempfile::TempDir;
 
 use crate::dice::Dice;
-use crate::{fuzz, saved_records};
-
-thread_local! {
-    static DIR: TempDir = TempDir::new().expect("a directory");
-}
+use crate::{DIR, fuzz, saved_records};
 
 #[test]
 fn a_cut_off_state_file_is_read_up_to_the_last_whole_record_and_a_damaged_one_is_refused() {

@@ -124,11 +124,11 @@ mutants! {
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
     /// The long poll of a durable waiter stays with a leader that was replaced.
-    WaitsStayWithOldLeader by "quorum 5",
+    WaitsStayWithOldLeader by "quorum 37",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 81",
+    ReconfirmedGrantKept by "quorum 30",
     /// The table drops the value and the lease with which a waiting claim is renewed.
-    WaiterRenewalDropped by "quorum 1",
+    WaiterRenewalDropped by "quorum 0",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
     ShorterTtlForgotten by "quorum 1",
     /// Until an upgrade is finalized, the release of one team ends another team's claim with the same id.
@@ -137,15 +137,15 @@ mutants! {
     ReleaseFollowsId by "service a_queued_release_does_not_end_the_next_claim_with_its_id",
     // Lists.
     /// Unused delegations that slide into a page are listed as held.
-    UnusedDelegationListed by "quorum 2",
+    UnusedDelegationListed by "quorum 0",
     /// Locks are delegated again while a list resolves their delegations.
     DelegatedDuringList by "service no_lock_is_delegated_while_a_list_covers_it",
     /// The list of contended locks lacks those whose waiters are all within one sidecar.
-    ListMissesLocalWaiters by "quorum 2",
+    ListMissesLocalWaiters by "quorum 1",
     /// The wait-for graph lacks the waiters within a sidecar.
     GraphMissesLocalWaiters by "quorum 1",
     /// An app learns that its claim is queued while the claim waits behind its sidecar's request, where no read finds it.
-    BatchedWaiterAcknowledged by "quorum 0",
+    BatchedWaiterAcknowledged by "quorum 1",
     // Policies.
     /// An identity can have more live claims than its policy allows.
     QuotaIgnored by "rules an_identity_has_at_most_the_claims_that_the_policy_allows",
@@ -165,7 +165,7 @@ mutants! {
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
     /// An operator gets the handover of another operator's move.
-    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 32",
+    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 26",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.
@@ -177,7 +177,7 @@ mutants! {
     /// A sidecar calls a claim unknown although a cluster that may have it does not answer.
     SilentClusterIgnored by "fleet a_claim_at_a_silent_cluster_is_not_unknown",
     /// An attempt that has left its id free answers for the id, although a cluster with a later claim is silent.
-    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee",
+    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee 3",
     // Queues.
     /// The waiting claims of an expired session stay in the queue.
     EndedSessionStaysQueued by "model",
@@ -253,7 +253,7 @@ mutants! {
     /// A node votes before its vote is durable.
     VoteUnsynced by "storage a_vote_and_an_entry_wait_until_they_are_durable",
     /// A node acknowledges a log entry before the entry is durable.
-    EntryUnsynced by "quorum",
+    EntryUnsynced by "quorum 2",
     /// Log entries that another leader has replaced are read from the disk until their removal is written.
     TruncatedStayReadable by "storage truncated_entries_are_gone_before_the_disk_has_removed_them",
     /// Log entries that another leader has replaced stay in the cache.
@@ -269,7 +269,7 @@ mutants! {
     /// An object that changes and then ends between two writes stays on the disk.
     StoredObjectNotDeleted by "model",
     /// Objects that an installed snapshot does not contain stay on the disk.
-    InstallKeepsOld by "quorum",
+    InstallKeepsOld by "quorum 0",
     // Failover.
     /// A follower starts an early election although only a minority suspects the leader.
     MinorityDeposes by "cluster a_leader_that_only_one_follower_has_lost_stays",
@@ -342,7 +342,7 @@ mutants! {
     /// A drain returns delegated locks that are in use.
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
     /// A sidecar without a quorum confirms the tokens of its own claims, although an operator may have broken their locks.
-    TokenConfirmedWithoutQuorum by "quorum",
+    TokenConfirmedWithoutQuorum by "quorum 1",
     /// The sidecar calls a local read linearizable although the lock is recalled.
     StaleReadLinearizable by "lock_manager a_recalled_lock_is_not_read_locally",
 
@@ -376,7 +376,7 @@ mutants! {
     /// A full store evicts from the smallest team.
     SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
     /// A team finds the durable claims of other teams by any id.
-    TeamsShareIds by "quorum 10",
+    TeamsShareIds by "quorum 4",
     /// The denial of a waiter ends a claim that was granted meanwhile.
     DenialEndsHolder by "rules a_denial_ends_a_waiter_and_never_a_holder",
     /// A narrower closure keeps a wider one from revoking.

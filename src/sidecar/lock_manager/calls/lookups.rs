@@ -262,8 +262,9 @@ impl Step<'_> {
     fn view_in_outage(&self, id: &ClaimId, access: &Access) -> Option<ClaimView> {
         let own = self.view_before_grant(id).filter(|view| view.is_durable);
         match access {
-            Access::Repeat | Access::Read { .. } | Access::Events { after: None } => {
-                own.or_else(|| {
+            Access::Repeat | Access::Read { .. } | Access::Events { after: None } => own
+                .filter(|view| !self.may_be_superseded(view))
+                .or_else(|| {
                     let promise = self
                         .promises
                         .last(id)
@@ -271,14 +272,24 @@ impl Step<'_> {
                     let claim =
                         reported_claim(self.now, id, &promise.claim_at(self.now), self.name_prefix);
                     Some(self.claim_view(&claim))
-                })
-            }
+                }),
             Access::Renew { .. } => own.filter(|view| view.state == ClaimState::Queued),
             Access::Events { .. } => own.filter(|view| view.state.has_ended()),
             Access::Release(_) => {
                 own.filter(|view| view.state.has_ended() && self.give_backs.is_pending(id))
             }
         }
+    }
+
+    /// Whether the app has learned that this attempt failed, and may since have used the id at another sidecar (rule M7).
+    /// An app whose claim was queued learns of its end only by a read.
+    fn may_be_superseded(&self, own: &ClaimView) -> bool {
+        own.is_id_free
+            && !self.give_backs.is_pending(&own.claim_id)
+            && !self
+                .claims
+                .with_id(&own.claim_id)
+                .is_some_and(|it| it.queue)
     }
 
     /// The cluster has no claim with the id. `known` is the claim that this sidecar had when it asked.

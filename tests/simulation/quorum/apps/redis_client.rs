@@ -197,7 +197,13 @@ impl RedisClient {
         for (compare, key) in self.compares.iter_mut().zip(&reply.keys) {
             compare.version = key.version;
         }
-        if reply.is_applied {
+        // After a break, the table ignores renewals, and the Redis port reports them as failed.
+        let is_renewable = reply
+            .keys
+            .iter()
+            .flat_map(|it| &it.holder)
+            .all(|it| it.is_renewable);
+        if reply.is_applied && (is_renewable || command == Command::Set) {
             context.count("keys_renewed", command == Command::Renew);
             context.count("key_values_replaced", command == Command::Replace);
             context.count("transactions_over_two_keys", tokens.len() > 1);

@@ -2,7 +2,9 @@
 
 use sidelock_sidecar::cluster_client::frame::CallRequest;
 use sidelock_sidecar::ids::CallerId;
-use sidelock_sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest, ClaimState};
+use sidelock_sidecar::service::{
+    ClaimAnswer, ClaimError, ClaimRequest, ClaimState, SidecarMode, Unavailable,
+};
 use sidelock_sidecar::telemetry_event::TelemetryEvent;
 use sidelock_table::Effect;
 use sidelock_table::command::Operation;
@@ -11,7 +13,7 @@ use sidelock_table::reply::{DurableReply, OperationReply, PreviousState, Refusal
 use sidelock_wire::convert::durable::DurableRequest;
 
 use crate::durable::{durable, granted, respond};
-use crate::test_bench::{Bench, claim_ref, queueing, request, waiting};
+use crate::test_bench::{Bench, NO_QUORUM_AFTER, claim_ref, id, queueing, request, waiting};
 
 const WAIT_MS: u64 = 500;
 const SECRET: &str = "0123456789-the-secret";
@@ -23,19 +25,25 @@ struct Overload {
     /// The operations before this one have their replies.
     answered: usize,
     queue_length: u32,
+    wait_ms: u64,
 }
 
 impl Overload {
     fn start(queue_length: u32) -> Self {
+        Self::with_wait(queue_length, WAIT_MS)
+    }
+
+    fn with_wait(queue_length: u32, wait_ms: u64) -> Self {
         let mut overload = Self {
             bench: Bench::open(),
             claims: 0,
             answered: 0,
             queue_length,
+            wait_ms,
         };
-        for _ in 0..WAIT_MS + 300 {
+        for _ in 0..wait_ms + 300 {
             overload.bench.pass(1);
-            overload.claim(waiting("hot", WAIT_MS));
+            overload.claim(waiting("hot", wait_ms));
         }
         overload
     }
@@ -52,7 +60,7 @@ impl Overload {
 
     /// Uses up the joins that the sidecar allows at the moment. Returns the caller of a deferred claim.
     fn defer_one(&mut self) -> CallerId {
-        let mut claims = (0..100).map(|_| self.claim(waiting("hot", WAIT_MS)));
+        let mut claims = (0..100).map(|_| self.claim(waiting("hot", self.wait_ms)));
         claims
             .find(|(_, has_joined)| !has_joined)
             .expect("one is deferred")
@@ -92,7 +100,7 @@ impl Overload {
         self.defer_one();
         let caller = self
             .bench
-            .claim_later(SECRET, durable(waiting("hot", WAIT_MS)));
+            .claim_later(SECRET, durable(waiting("hot", self.wait_ms)));
         self.bench.pass(41);
         let [(call, DurableRequest::Get { .. })] = self.calls()[..] else {
             panic!("expected only a lookup");
@@ -275,4 +283,30 @@ fn a_repetition_with_queue_sends_a_deferred_claim_to_the_cluster() {
         overload.bench.claim_result(caller),
         Ok(ClaimAnswer::Queued(_))
     ));
+}
+
+/// The request to the cluster fails at once, so the claim ends within the step of the repetition.
+#[test]
+fn a_repetition_of_a_deferred_durable_claim_without_a_quorum_is_refused() {
+    let wait_ms = NO_QUORUM_AFTER + 500;
+    let mut overload = Overload::with_wait(9_000, wait_ms);
+    let (first, lookup) = overload.defer_durable();
+    let bench = &mut overload.bench;
+    respond(bench, lookup, Ok(DurableReply::Unknown));
+    bench.disconnect();
+    bench.pass(NO_QUORUM_AFTER + 1);
+    assert_eq!(bench.manager.mode(bench.now()), SidecarMode::ReadOnly);
+    assert_eq!(bench.state(SECRET), (ClaimState::Queued, None));
+    let second = bench.claim_later(SECRET, durable(queueing("hot", wait_ms)));
+    for caller in [first, second] {
+        let result = bench.claim_result(caller);
+        assert!(
+            matches!(
+                result,
+                Err(ClaimError::Unavailable(Unavailable::Outage { .. }))
+            ),
+            "{result:?}"
+        );
+    }
+    assert!(!bench.manager.owns_id(bench.now(), &id(SECRET)));
 }

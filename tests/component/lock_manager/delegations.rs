@@ -43,7 +43,7 @@ fn with_second_request() -> (Bench, Seq) {
     )
 }
 
-fn with_delegation() -> (Bench, Seq) {
+pub fn with_delegation() -> (Bench, Seq) {
     let (mut bench, seq) = with_second_request();
     assert_eq!(delegate(&mut bench, 10), seq);
     assert_eq!(bench.state("first").0, ClaimState::Granted);

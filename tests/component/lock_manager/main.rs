@@ -13,6 +13,8 @@ mod leases;
 mod many_claims;
 mod memory;
 mod min_hold;
+mod missed_ends;
+mod moves;
 mod outages;
 mod overload;
 mod queries;

@@ -2,13 +2,14 @@
 
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock_sidecar::service::{ClaimRequest, ClaimState, ReleaseAnswer};
+use sidelock_table::Effect;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::{KeepMinHold, Operation};
 use sidelock_table::id::{Revision, Seq};
 use sidelock_table::reply::{OperationReply, PreviousState};
 
 use crate::claim_ids::{restarted, with_state_dir};
-use crate::test_bench::{Bench, ms, request};
+use crate::test_bench::{Bench, claim_ref, ms, request};
 
 /// Holds a claim for 500 ms of its minimum hold of 2 s.
 fn hold(bench: &mut Bench) -> Seq {
@@ -101,4 +102,18 @@ fn the_next_process_sends_a_minimum_hold_that_did_not_arrive() {
     second.attach_after(&[(seq.0, &[42])], seq);
     reply(&mut second, seq, PreviousState::Held);
     assert!(!second.manager.needs_session());
+}
+
+#[test]
+fn a_break_ends_a_minimum_hold_that_the_sidecar_keeps() {
+    let mut bench = Bench::open();
+    let claim = hold(&mut bench);
+    release(&mut bench, claim, PreviousState::Gone);
+    assert_eq!(bench.releases(), []);
+    bench.event(Effect::BreakRequested {
+        claim: claim_ref(claim),
+        revision: Revision(201),
+    });
+    bench.pass(1);
+    assert_eq!(bench.releases(), [(claim, EndCause::Released)]);
 }

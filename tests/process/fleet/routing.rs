@@ -515,3 +515,22 @@ async fn an_ended_attempt_does_not_answer_for_a_claim_at_a_silent_cluster() {
     let used_up = in_time(next.release(&id(blocker), ReleaseMode::Sync)).await;
     assert_eq!(used_up, Ok(ReleaseAnswer::Released));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_id_that_names_a_slot_finds_its_claim_also_if_the_slot_is_wrong() {
+    let fleet = TestFleet::start().await;
+    fleet.run(&["move", "{far}", "--to", "second"]).await;
+    let [first, next] =
+        ["first", "next"].map(|it| patient_sidecar(&fleet.main, it, OUTAGE_TIMEOUT));
+    for named in ["{far}/1", "near"] {
+        let claim = format!("0123456789abcdef0123456789abcdef.{}", HashSlot::of(named));
+        claim_granted(&first, &claim, durable("{far}/1")).await;
+        let renewed = in_time(next.renew(&id(&claim), None, None)).await;
+        assert_eq!(
+            renewed.expect("the claim holds").locks[0].name.as_str(),
+            "{far}/1"
+        );
+        let released = in_time(next.release(&id(&claim), ReleaseMode::Sync)).await;
+        assert_eq!(released, Ok(ReleaseAnswer::Released));
+    }
+}

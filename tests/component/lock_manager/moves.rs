@@ -1,0 +1,44 @@
+//! A claim with `queue` follows its lock to the lock manager of another cluster.
+
+use sidelock_sidecar::service::{ClaimError, ClaimState, Unavailable};
+use sidelock_table::command::Operation;
+use sidelock_table::fleet::hash_slot::HashSlot;
+use sidelock_table::fleet::placement::MovedSlot;
+use sidelock_table::id::LockName;
+use sidelock_table::reply::Refusal;
+
+use crate::claim_ids::{restarted, with_state_dir};
+use crate::test_bench::{Bench, id, queueing};
+
+#[test]
+fn a_moved_claim_is_requested_once_at_the_next_cluster_and_leaves_the_first() {
+    for is_caller_faster in [false, true] {
+        let (mut first, mut next) = (with_state_dir(), Bench::open());
+        let caller = first.claim_later("c", queueing("a", 5_000));
+        first.refuse(Refusal::Moved {
+            lock: LockName::parse("a").unwrap(),
+            slot: MovedSlot {
+                slot: HashSlot::of("a"),
+                epoch: 1,
+                to: Some("next".into()),
+            },
+        });
+        assert!(matches!(
+            first.claim_result(caller),
+            Err(ClaimError::Unavailable(Unavailable::Moved { .. }))
+        ));
+        if is_caller_faster {
+            next.claim_later("c", queueing("a", 5_000));
+        }
+        let departed = first
+            .manager
+            .take_departed_claims()
+            .pop()
+            .expect("the claim goes on");
+        next.step(|manager, now| manager.adopt_claim(now, departed.claim));
+        next.grant(42);
+        assert!(matches!(next.operations[..], [(_, Operation::Acquire(_))]));
+        assert_eq!(next.state("c").0, ClaimState::Granted);
+        assert!(!restarted(&first).step(|manager, now| manager.has_claim(now, &id("c"))));
+    }
+}

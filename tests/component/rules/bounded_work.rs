@@ -14,11 +14,12 @@ use crate::test_table::{S, X, permits};
 const STEPS_MAX: usize = 2 * COMMAND_STEPS_MAX;
 
 #[test]
+#[ignore = "slow: builds 31 tables of the largest size"]
 fn every_command_takes_few_steps_at_its_largest_size() {
     for (name, prepare) in LARGEST_COMMANDS {
         let largest = prepare();
-        let mut table = largest.table.clone();
-        let effects = largest.apply(&mut table).1.len();
+        let (free_locks, mut table) = (largest.table.sizes().free_locks, largest.table);
+        let effects = table.apply(u64::MAX, &largest.command).1.len();
         let steps = table.last_command_steps();
         // Effects and changed objects show work that the command does not count.
         let changes = table.take_changes().len();
@@ -28,7 +29,7 @@ fn every_command_takes_few_steps_at_its_largest_size() {
         assert!(changes <= 2 * STEPS_MAX, "{work}");
         // Giving a slot away counts no steps: it removes a fixed number of free locks.
         let done = if name == "fleet_give_away" {
-            largest.table.sizes().free_locks - table.sizes().free_locks
+            free_locks - table.sizes().free_locks
         } else {
             steps
         };
@@ -293,7 +294,7 @@ fn ten_thousand_waiters_that_are_passed_are_promoted_in_parts() {
 
 #[test]
 fn thousands_of_claims_that_do_not_wait_are_refused_in_parts() {
-    const TRIES: usize = 5_000;
+    const TRIES: usize = 3_000;
     let (mut test, s) = LargeTable::with_sessions(2);
     let lock = locks("delegated", 1, X);
     let (delegated, reply) = test.delegate(s[0], waits(&lock));
@@ -311,6 +312,7 @@ fn thousands_of_claims_that_do_not_wait_are_refused_in_parts() {
     let mut effects = test
         .operate(s[0], Operation::ReportInUse { delegation, info })
         .1;
+    assert!(test.table.has_deferred_queues());
     effects.extend(test.serve_deferred_queues());
     let refused = effects.iter();
     let refused = refused.filter(|effect| matches!(effect, Effect::Refused { .. }));

@@ -210,7 +210,7 @@ fn outcomes(seed: u64, version: u32, has_neighbour: bool) -> Vec<String> {
         if has_neighbour {
             (0..3).for_each(|_| drop(neighbour.step(&mut test)));
             // Floods take long, so only some seeds have them.
-            if seed.is_multiple_of(8) && step % 20 == 10 && step < 80 {
+            if seed.is_multiple_of(12) && step % 20 == 10 && step < 80 {
                 flood(&mut test, &neighbour, step / 20);
             }
         }

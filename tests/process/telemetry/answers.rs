@@ -137,7 +137,7 @@ async fn all_signals_are_sent_before_an_orderly_stop() {
 
 #[tokio::test]
 async fn a_collector_that_never_answers_holds_up_neither_grants_nor_the_exit() {
-    for protocol in ["grpc", "http/protobuf"] {
+    let check = async |protocol| {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         // By name, so that the exporters use the resolver.
         let url = format!("http://localhost:{}", listener.local_addr().unwrap().port());
@@ -163,5 +163,6 @@ async fn a_collector_that_never_answers_holds_up_neither_grants_nor_the_exit() {
         processes.finish().await;
         let log = processes.log();
         assert!(log.contains("stopping before the collector"), "{log}");
-    }
+    };
+    tokio::join!(check("grpc"), check("http/protobuf"));
 }

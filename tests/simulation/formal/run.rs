@@ -9,25 +9,35 @@ mod sidecar;
 
 use std::collections::BTreeSet;
 
-use stateright::{Checker, HasDiscoveries, Model};
+use stateright::{Checker, CheckerBuilder, HasDiscoveries, Model};
 
 use model::{Config, Mutant};
 
-/// Explores all states, or stops when the properties with these names are decided.
-fn explore(config: Config, until: &[&'static str]) -> impl Checker<Config> {
+/// Each step copies a state, so allocations take much of the time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn checker(config: Config) -> CheckerBuilder<Config> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let until = match until {
-        [] => HasDiscoveries::All,
-        names => HasDiscoveries::AllOf(BTreeSet::from_iter(names.iter().copied())),
-    };
-    let builder = config.checker().threads(threads).finish_when(until);
-    builder.spawn_bfs().join()
+    config.checker().threads(threads)
+}
+
+/// Explores all states, breadth first, so that a counterexample is short.
+fn explore(config: Config) -> impl Checker<Config> {
+    checker(config).spawn_bfs().join()
+}
+
+/// Searches depth first, which reaches a violation sooner.
+fn is_violated(config: Config, property: &'static str) -> bool {
+    let until = HasDiscoveries::AllOf(BTreeSet::from([property]));
+    let checked = checker(config).finish_when(until).spawn_dfs().join();
+    checked.discovery(property).is_some()
 }
 
 /// Every property holds.
 fn check(config: Config) {
     let name = config.name;
-    let checked = explore(config, &[]);
+    let checked = explore(config);
     println!(
         "{name}: {} states, {} steps deep",
         checked.unique_state_count(),
@@ -42,8 +52,10 @@ fn must_break(config: Config, mutant: Mutant, property: &'static str) {
         mutant: Some(mutant),
         ..config
     };
-    let broken = explore(config, &[property]).discovery(property);
-    assert!(broken.is_some(), "{mutant:?} must break: {property}");
+    assert!(
+        is_violated(config, property),
+        "{mutant:?} must break: {property}"
+    );
 }
 
 #[test]
@@ -74,7 +86,7 @@ fn all_properties_hold_in_the_large_model_with_more_time() {
 
 #[test]
 fn with_any_clock_rate_two_apps_may_hold_the_lock_but_no_update_is_lost() {
-    let checked = explore(Config::with_any_clock_rate(), &[]);
+    let checked = explore(Config::with_any_clock_rate());
     assert!(
         checked.discovery(properties::ONE_HOLDER).is_some(),
         "the limit on clock rates would be unnecessary"
@@ -88,9 +100,10 @@ fn updates_are_lost_if_the_resource_does_not_compare_tokens() {
         compares_tokens: false,
         ..Config::with_any_clock_rate()
     };
-    let lost =
-        explore(config, &[properties::NO_UPDATE_IS_LOST]).discovery(properties::NO_UPDATE_IS_LOST);
-    assert!(lost.is_some(), "the tokens would be unnecessary");
+    assert!(
+        is_violated(config, properties::NO_UPDATE_IS_LOST),
+        "the tokens would be unnecessary"
+    );
 }
 
 #[test]

@@ -20,16 +20,20 @@ const INDEX: u64 = 1_000_000;
 
 #[test]
 fn a_sweep_ends_the_deadlocks_that_stand_and_nobody_else() {
+    let tables = (0..120).map(|seed| {
+        let (profile, steps) = schedule_of_single_claims(seed);
+        let mut run = Run::default();
+        for step in steps {
+            let command = command(&profile, &run.model, step);
+            run.step(&command);
+        }
+        run.table
+    });
+    let tables: Vec<Table> = tables.collect();
     for version in [1, NEWEST] {
         let mut deadlock_count = 0;
-        for seed in 0..120 {
-            let (profile, steps) = schedule_of_single_claims(seed);
-            let mut run = Run::default();
-            for step in steps {
-                let command = command(&profile, &run.model, step);
-                run.step(&command);
-            }
-            let mut table = of_few_owners(&run.table, version);
+        for (seed, table) in tables.iter().enumerate() {
+            let mut table = of_few_owners(table, version);
             loop {
                 let deadlocks = search(&mut table, |_| {});
                 if deadlocks.is_empty() {

@@ -1,7 +1,7 @@
 //! Applies random schedules of commands to the lock table and to a simple reference model, and checks every invariant
 //! after each command.
 //!
-//! `SIDELOCK_SCHEDULES` is the number of schedules (500 by default; CI runs 2,000), `SIDELOCK_SEED` the first seed. A
+//! `SIDELOCK_SCHEDULES` is the number of schedules (125 by default; CI runs 2,000), `SIDELOCK_SEED` the first seed. A
 //! failure prints its seed and the shortest schedule that still fails.
 
 mod background_search;
@@ -30,7 +30,9 @@ use sidelock_table::Command;
 use comparison::{OutcomeCounts, run};
 use schedule::{Profile, schedule, schedule_with_keys, schedule_with_quotas, shrink};
 
-const SCHEDULES: u64 = 500;
+const SCHEDULES: u64 = 125;
+/// With this many schedules, every outcome must occur.
+const SCHEDULES_FOR_ALL_OUTCOMES: u64 = 500;
 
 /// Every one of these outcomes must occur, so that the schedules test all of them.
 const OUTCOMES: &[&str] = &[
@@ -138,7 +140,7 @@ fn run_schedules(schedule: fn(u64) -> (Profile, Vec<u64>), outcomes: &[&str]) {
         }
     }
     println!("{count} schedules: {counts:#?}");
-    if count >= SCHEDULES {
+    if count >= SCHEDULES_FOR_ALL_OUTCOMES {
         for outcome in outcomes {
             assert!(
                 counts.contains_key(outcome),

@@ -1,5 +1,7 @@
 //! The tables and the result type that the cases of the largest commands share.
 
+use std::sync::LazyLock;
+
 use sidelock_table::Table;
 use sidelock_table::claim::Mode;
 use sidelock_table::command::Command;
@@ -32,6 +34,11 @@ impl LargestCommand {
 
 /// A table with two sessions of its own, where 90,000 claims of another session wait.
 pub(super) fn crowded_table() -> (LargeTable, [SessionId; 2]) {
+    static TABLE: LazyLock<(LargeTable, [SessionId; 2])> = LazyLock::new(build_crowded_table);
+    TABLE.clone()
+}
+
+fn build_crowded_table() -> (LargeTable, [SessionId; 2]) {
     let (mut test, s) = LargeTable::with_sessions(3);
     for lock in locks("single", 9, Mode::Exclusive) {
         let lock = [lock];

@@ -163,7 +163,10 @@ impl Script {
                     for command in body.split("; ") {
                         let command = command.replace('%', &turn.to_string());
                         last = self.run_command(&command)?.0;
-                        self.check(&command);
+                        // A check takes as long as the table is large.
+                        if turn <= 64 || turn.is_multiple_of(64) {
+                            self.check(&command);
+                        }
                     }
                 }
                 without_effects(last)

@@ -68,6 +68,7 @@ impl Table {
             self.restart_lease(claim);
         }
         self.forget_free_locks();
+        self.outdate_delayed_tokens();
         if !mutants::is_active(Mutant::RestoredSlotsOpen) {
             // Since the backup, the slots may have moved to other clusters, which an operator must ask first.
             self.leave_all_slots();
@@ -169,6 +170,19 @@ impl Table {
             self.placement.unindex_lock(name);
         }
         self.counters.newest_forgotten_token = self.counters.last_token;
+    }
+
+    /// A lock in its lock-delay has no holder either, but cannot be forgotten.
+    fn outdate_delayed_tokens(&mut self) {
+        let unheld = self
+            .locks_after(None)
+            .filter(|(_, lock)| lock.holders.is_empty());
+        let names: Vec<_> = unheld.map(|(name, _)| name.clone()).collect();
+        for name in names {
+            if let Some(lock) = self.locks.get_mut(&name) {
+                lock.newest_tokens.exclusive = None;
+            }
+        }
     }
 }
 

@@ -94,6 +94,25 @@ fn tokens_after_a_restore_are_greater_than_all_before() {
 }
 
 #[test]
+fn the_token_of_a_lock_in_its_lock_delay_is_not_current_after_a_restore() {
+    let (mut test, sessions) = TestTable::with_sessions(1);
+    test.policy(
+        "",
+        Policy {
+            lock_delay_ms: 700,
+            ..Policy::default()
+        },
+    );
+    let (dead, of_dead) = test.granted(sessions[0], &[("a", X)], TRY);
+    test.release(dead, EndCause::LeaseExpired);
+    let (_, of_holder) = test.granted(sessions[0], &[("b", X)], TRY);
+    test.restore(0);
+    assert_eq!(test.table.lock_view(&name("a")).lock_delay_ms, Some(700));
+    assert_eq!(test.verify("a", of_dead[0]), (false, false));
+    assert_eq!(test.verify("b", of_holder[0]), (false, false));
+}
+
+#[test]
 fn nothing_is_granted_during_the_quarantine() {
     let mut test = TestTable::default();
     test.restore(10_000);

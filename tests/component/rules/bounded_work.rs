@@ -294,7 +294,7 @@ fn ten_thousand_waiters_that_are_passed_are_promoted_in_parts() {
 
 #[test]
 fn thousands_of_claims_that_do_not_wait_are_refused_in_parts() {
-    const TRIES: usize = 3_000;
+    const TRIES: usize = 4_200;
     let (mut test, s) = LargeTable::with_sessions(2);
     let lock = locks("delegated", 1, X);
     let (delegated, reply) = test.delegate(s[0], waits(&lock));

@@ -9,7 +9,7 @@ use sidelock::platform::clock::{BootClock, Clock};
 use crate::peers::{Binaries, CONTESTANTS, Systems, named};
 use crate::report;
 use crate::report::raw::{Facts, Line, Writer};
-use crate::scenarios::{Bench, Form, SCENARIOS, Scenario, ScenarioOptions};
+use crate::scenarios::{Bench, Form, PARTS_OF_DISTANCE, SCENARIOS, Scenario, ScenarioOptions};
 
 /// Peers that need no installation.
 const SMOKE: [&str; 6] = [
@@ -37,7 +37,7 @@ pub struct Args {
     /// The sidelock binary
     #[arg(long, default_value = "bin/sidelock")]
     sidelock: PathBuf,
-    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `new-names`, `steady`, `single`, `queue`, `goodput` and `burst`
+    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `new-names`, `steady`, `single`, `distance`, `queue`, `goodput` and `burst`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Folder with the binaries that `peers/install` has built
@@ -53,7 +53,12 @@ pub struct Args {
     pages: report::Pages,
 }
 
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub async fn run(mut args: Args) -> anyhow::Result<()> {
+    for name in &mut args.only {
+        if PARTS_OF_DISTANCE.contains(&name.as_str()) {
+            "distance".clone_into(name);
+        }
+    }
     let scenarios = chosen(&args)?;
     let sidelock = std::path::absolute(&args.sidelock)?;
     if !sidelock.is_file() {

@@ -131,6 +131,7 @@ impl Args {
             writers_percent: self.shared.unwrap_or(0),
             hold: Duration::from_millis(self.hold_ms),
             limit: None,
+            jitter: Duration::ZERO,
             log_grants: !self.lock.is_empty(),
         })
     }

@@ -8,5 +8,6 @@ pub mod plan;
 pub mod probe;
 pub mod schedule;
 pub mod scrape;
+pub mod spread;
 pub mod usage;
 pub mod worker;

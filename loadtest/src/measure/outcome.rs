@@ -11,6 +11,7 @@ use super::histogram::Latencies;
 pub struct Grant {
     pub worker: usize,
     pub granted_ns: u64,
+    pub waited: Duration,
 }
 
 /// The results of a run.
@@ -81,6 +82,9 @@ impl Outcome {
         put("refused_per_s", self.refused.count() as f64 / self.seconds);
         put("errors", self.errors.values().sum::<u64>() as f64);
         put("unserved", self.unserved as f64);
+        if let Some(mean) = self.acquire.mean() {
+            put("acquire_mean_ms", mean);
+        }
         let kinds = [
             ("acquire", &self.acquire),
             ("service", &self.service),

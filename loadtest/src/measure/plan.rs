@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use sidelock::platform::clock::Instant;
 
+use super::spread::Spread;
 use crate::clients::{Shape, WaitLimit};
 
 #[derive(Debug, Clone)]
@@ -13,6 +14,8 @@ pub struct Plan {
     pub warm_up: Duration,
     pub measured: Duration,
     pub pace: Pace,
+    /// In an open loop, each pair is due up to this much later, at random.
+    pub jitter: Duration,
     pub locks: Locks,
     pub shape: Shape,
     /// The percentage of claims that are exclusive instead of `shape`.
@@ -49,6 +52,12 @@ pub enum Locks {
     Named(Vec<String>),
     /// Mostly the own lock, sometimes that of another worker.
     Local { folder: String, percent: u8 },
+    /// The number of workers is a multiple of `pods`.
+    Spread {
+        folder: String,
+        spread: Spread,
+        pods: usize,
+    },
 }
 
 impl Plan {
@@ -59,6 +68,7 @@ impl Plan {
             warm_up: measured / 3,
             measured,
             pace: Pace::Closed,
+            jitter: Duration::ZERO,
             locks: Locks::Own("bench".to_owned()),
             shape: Shape::Exclusive,
             writers_percent: 0,

@@ -40,6 +40,8 @@ pub struct Recorder {
 struct Begun {
     due: Instant,
     sent: Instant,
+    /// Numbers the operations of all workers.
+    job: usize,
 }
 
 /// Runs until the time is over and the last pair has ended.
@@ -62,11 +64,11 @@ pub async fn run(mut client: Box<dyn Client>, plan: Arc<Plan>, recorder: Recorde
         // Workers that start together would give up in waves.
         tokio::time::sleep((plan.warm_up / 2).mul_f64(rng.random())).await;
     }
-    loop {
+    for job in (number..).step_by(plan.workers) {
         let due = match &mut schedule {
             None => BootClock.now(),
             Some(schedule) => {
-                let due = window.start + schedule.due();
+                let due = window.start + schedule.due() + plan.jitter.mul_f64(rng.random());
                 schedule.advance();
                 match due < window.until {
                     true => sleep_until(due).await,
@@ -84,6 +86,7 @@ pub async fn run(mut client: Box<dyn Client>, plan: Arc<Plan>, recorder: Recorde
         let begun = Begun {
             due,
             sent: BootClock.now(),
+            job,
         };
         while pair(client.as_mut(), &plan, &recorder, begun, &mut rng).await {
             let pause = match (plan.pace, plan.limit) {
@@ -107,7 +110,7 @@ async fn pair(
     begun: Begun,
     rng: &mut StdRng,
 ) -> bool {
-    let name = lock_name(plan, recorder.worker, rng);
+    let name = lock_name(plan, begun.job, rng);
     let request = AcquireRequest {
         lock: &name,
         shape: shape(plan, rng),
@@ -150,12 +153,18 @@ async fn sleep_until(due: Instant) -> Instant {
     }
 }
 
-fn lock_name(plan: &Plan, number: usize, rng: &mut StdRng) -> String {
+fn lock_name(plan: &Plan, job: usize, rng: &mut StdRng) -> String {
+    let number = job % plan.workers;
     match &plan.locks {
         Locks::Own(folder) => format!("{folder}/{number}"),
         // Not from `rng`, which repeats its numbers in each run.
         Locks::New(folder) => format!("{folder}/{}", unique()),
         Locks::Named(names) => names[number % names.len()].clone(),
+        Locks::Spread {
+            folder,
+            spread,
+            pods,
+        } => format!("{folder}/{}", spread.lock_of(job, *pods, rng)),
         Locks::Local { folder, percent } => {
             let of = match rng.random_range(0..100) < *percent {
                 true => number,
@@ -199,6 +208,7 @@ impl Recorder {
             outcome.grants.push(Grant {
                 worker: self.worker,
                 granted_ns: self.window.ns(now),
+                waited: now.since(begun.due),
             });
         }
     }

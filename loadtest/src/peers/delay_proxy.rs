@@ -3,11 +3,29 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use sidelock::platform::clock::{BootClock, Clock, Instant};
+use sidelock_testkit::faults::slow_syncs::SlowSyncs;
+
+/// What links and disks add to the times of this machine.
+#[derive(Debug, Clone, Copy)]
+pub struct Delays {
+    /// For each message to or from a node.
+    pub one_way: Duration,
+    pub sync_ms: u64,
+}
+
+impl Delays {
+    pub fn slow_syncs(self, folder: &Path) -> io::Result<Option<SlowSyncs>> {
+        (self.sync_ms > 0)
+            .then(|| SlowSyncs::new(folder, self.sync_ms))
+            .transpose()
+    }
+}
 
 /// Starts a proxy for a port on loopback, and returns its own port. It runs until the process ends.
 pub fn start(target: u16, one_way: Duration) -> io::Result<u16> {
@@ -20,6 +38,13 @@ pub fn start(target: u16, one_way: Duration) -> io::Result<u16> {
         }
     });
     Ok(port)
+}
+
+/// The same for a URL that ends with its port.
+pub fn start_for_url(url: &str, one_way: Duration) -> io::Result<String> {
+    let (host, port) = url.rsplit_once(':').unwrap_or_default();
+    let port = start(port.parse().map_err(io::Error::other)?, one_way)?;
+    Ok(format!("{host}:{port}"))
 }
 
 fn connect(near: TcpStream, target: u16, one_way: Duration) -> io::Result<()> {

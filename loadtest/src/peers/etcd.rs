@@ -5,8 +5,10 @@ use std::process::Command;
 
 use hyper::Method;
 use serde_json::{Value, json};
+use sidelock_testkit::faults::slow_syncs::SlowSyncs;
 
 use super::certificates::{Certificates, Subject};
+use super::delay_proxy::{self, Delays};
 use super::paths::{program, scratch};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::servers::Servers;
@@ -41,6 +43,21 @@ pub async fn start(
     built: &Path,
     certificates: Option<Certificates>,
 ) -> anyhow::Result<EtcdCluster> {
+    launch(built, certificates, None).await
+}
+
+/// Clients call the leader, which is etcd's best case.
+pub async fn start_distant(built: &Path, delays: Delays) -> anyhow::Result<Servers> {
+    let mut servers = launch(built, None, Some(delays)).await?.into_servers();
+    servers.url = delay_proxy::start_for_url(&servers.url, delays.one_way)?;
+    Ok(servers)
+}
+
+async fn launch(
+    built: &Path,
+    certificates: Option<Certificates>,
+    delays: Option<Delays>,
+) -> anyhow::Result<EtcdCluster> {
     let scheme = if certificates.is_some() {
         "https"
     } else {
@@ -49,11 +66,12 @@ pub async fn start(
     let binary = program(Some(built), "etcd")?;
     let folder = scratch("etcd")?;
     let nodes: Vec<_> = (0..3).map(|_| (free_port(), free_port())).collect();
-    let cluster: Vec<_> = nodes
-        .iter()
-        .enumerate()
-        .map(|(number, (_, peer))| format!("e{number}={scheme}://127.0.0.1:{peer}"))
-        .collect();
+    let slow_syncs = delays.map_or(Ok(None), |it| it.slow_syncs(folder.path()))?;
+    let mut cluster = Vec::new();
+    for (number, (_, peer)) in nodes.iter().enumerate() {
+        let port = delays.map_or(Ok(*peer), |it| delay_proxy::start(*peer, it.one_way))?;
+        cluster.push(format!("e{number}={scheme}://127.0.0.1:{port}"));
+    }
     let mut processes = Vec::new();
     for (number, (client, peer)) in nodes.iter().enumerate() {
         let client = format!("{scheme}://127.0.0.1:{client}");
@@ -63,6 +81,9 @@ pub async fn start(
         command.args(["--log-level", "error", "--data-dir"]);
         command.arg(folder.path().join(&name));
         command.args(certificates.iter().flat_map(tls_flags));
+        if let Some(syncs) = &slow_syncs {
+            command = syncs.wrap(&command);
+        }
         processes.push(Process::start(folder.path(), &name, &mut command)?);
     }
     let urls = nodes
@@ -78,6 +99,7 @@ pub async fn start(
         leader.is_some()
     })
     .await?;
+    slow_syncs.iter().try_for_each(SlowSyncs::check)?;
     let servers = Servers {
         processes,
         url: leader.expect("it was waited for"),
@@ -108,13 +130,16 @@ pub fn node_command(
     (client, peer): (&str, &str),
     cluster: &[String],
 ) -> Command {
+    let advertised = cluster
+        .iter()
+        .find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
     let mut command = Command::new(binary);
     command
         .args(["--name", name])
         .args(["--listen-client-urls", client])
         .args(["--advertise-client-urls", client])
         .args(["--listen-peer-urls", peer])
-        .args(["--initial-advertise-peer-urls", peer])
+        .args(["--initial-advertise-peer-urls", advertised.unwrap_or(peer)])
         .args(["--initial-cluster", &cluster.join(",")]);
     command
 }

@@ -11,7 +11,7 @@ mod paths;
 pub mod process;
 mod redis;
 mod running_system;
-mod servers;
+pub mod servers;
 pub mod sidelock;
 mod zookeeper;
 

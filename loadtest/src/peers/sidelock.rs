@@ -5,16 +5,16 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
 use hyper::Method;
 use serde_json::{Value, json};
+use sidelock_testkit::faults::slow_syncs::SlowSyncs;
 
 use super::certificates::{Certificates, Subject};
 use super::cgroup::Cgroup;
-use super::delay_proxy;
+use super::delay_proxy::{self, Delays};
 use super::paths::{scratch, scratch_in_memory};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::running_system::{Access, RunningSystem};
@@ -54,6 +54,7 @@ struct Launcher {
     /// One for each node, or none.
     cgroups: Vec<Arc<Cgroup>>,
     node_env: Vec<(&'static str, OsString)>,
+    slow_syncs: Option<SlowSyncs>,
 }
 
 #[derive(Default, Clone, Copy)]
@@ -119,13 +120,19 @@ impl Cluster {
         Self::launch(launcher)?.until_ready().await
     }
 
-    /// Starts a cluster in which every message to or from a node takes this time.
-    pub async fn start_distant(binary: &Path, one_way: Duration) -> anyhow::Result<Self> {
+    pub async fn start_distant(binary: &Path, delays: Delays) -> anyhow::Result<Self> {
         let mut launcher = Launcher::new(binary)?;
         for node in &mut launcher.ports {
-            node.advertised = delay_proxy::start(node.grpc, one_way)?;
+            node.advertised = delay_proxy::start(node.grpc, delays.one_way)?;
         }
-        Self::launch(launcher)?.until_ready().await
+        launcher.slow_syncs = delays.slow_syncs(launcher.folder.path())?;
+        let cluster = Self::launch(launcher)?.until_ready().await?;
+        cluster
+            .launcher
+            .slow_syncs
+            .iter()
+            .try_for_each(SlowSyncs::check)?;
+        Ok(cluster)
     }
 
     /// Starts the nodes with mutual TLS and with the chart's rules and quota. Does not wait until they are ready.
@@ -296,6 +303,7 @@ impl Launcher {
             certificates: None,
             cgroups: Vec::new(),
             node_env: Vec::new(),
+            slow_syncs: None,
         })
     }
 
@@ -325,6 +333,9 @@ impl Launcher {
         let data = folder.join(format!("data{id}"));
         let cgroup = self.cgroups.get(place).map(Arc::as_ref);
         let mut command = self.command("core", Subject::Node, cgroup);
+        if let Some(syncs) = &self.slow_syncs {
+            command = syncs.wrap(&command);
+        }
         command
             .args(["--node-id", &id.to_string()])
             .args(["--grpc", &format!("127.0.0.1:{}", ports.grpc)])

@@ -68,8 +68,6 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
         "join",
         &[("join_us", "µs"), ("of_plain", "times a plain wait")],
     ),
-    ("locality", RATES),
-    ("ping-pong", RATES),
     ("shapes", RATES),
     (
         "greedy",
@@ -151,11 +149,18 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
         &[("acquire_p50_ms", "p50 ms"), ("acquire_p99_ms", "p99 ms")],
     ),
     (
-        "hand-over",
+        "distance",
         &[
             ("acquire_p50_ms", "p50 ms"),
+            ("acquire_mean_ms", "mean ms"),
             ("acquire_p99_ms", "p99 ms"),
-            ("acquire_max_ms", "max ms"),
+            ("p50_of_undelegated", "p50 × without delegations"),
+            ("mean_of_undelegated", "mean × without delegations"),
+            ("local_share", "share of local grants"),
+            ("failed_jobs", "failed jobs"),
+            ("recovery_s", "recovered after s"),
+            ("blocked_shared", "share of common locks blocked"),
+            ("blocked_rested", "share of rested locks blocked"),
         ],
     ),
     (

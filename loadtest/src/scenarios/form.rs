@@ -8,9 +8,9 @@ use clap::ValueEnum;
 pub enum Form {
     /// Half a minute, to see whether everything works.
     Smoke,
-    /// About 10 minutes, for a comparison with the other services.
+    /// About 15 minutes, for a comparison with the other services.
     Quick,
-    /// About 125 minutes with all scenarios, including the long run of 20 minutes.
+    /// About 145 minutes with all scenarios, including the long run of 20 minutes.
     Full,
 }
 
@@ -19,8 +19,8 @@ impl Form {
     pub fn bound(self) -> Duration {
         Duration::from_secs(match self {
             Self::Smoke => 3 * 60,
-            Self::Quick => 15 * 60,
-            Self::Full => 170 * 60,
+            Self::Quick => 22 * 60,
+            Self::Full => 190 * 60,
         })
     }
 }

@@ -12,20 +12,17 @@ mod form;
 mod give_up;
 mod gray;
 mod greedy;
-mod hand_over;
 mod held;
 mod hot;
 mod hot_lock;
 mod idle;
 mod jeopardy;
 mod join;
-mod locality;
 mod long;
 mod names;
 mod options;
 mod overload;
 mod pairs;
-mod ping_pong;
 mod redis_waking;
 mod renewals;
 mod shapes;
@@ -49,6 +46,9 @@ pub struct Scenario {
     pub from: Form,
     pub run: for<'a> fn(&'a mut Bench) -> LocalBoxFuture<'a, anyhow::Result<()>>,
 }
+
+/// Deprecated names, which select `distance`.
+pub const PARTS_OF_DISTANCE: [&str; 3] = ["hand-over", "ping-pong", "locality"];
 
 /// All scenarios, in the order in which they run.
 pub const SCENARIOS: &[Scenario] = &[
@@ -96,7 +96,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "distance",
-        about: "one acquire with 2 ms round trips between hosts",
+        about: "an ordinary deployment: several pods, and links and disks that take time",
         from: Form::Quick,
         run: |bench| Box::pin(distance::run(bench)),
     },
@@ -107,28 +107,10 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |bench| Box::pin(startup::run(bench)),
     },
     Scenario {
-        name: "hand-over",
-        about: "a delegated and idle lock, taken by another pod",
-        from: Form::Quick,
-        run: |bench| Box::pin(hand_over::run(bench)),
-    },
-    Scenario {
         name: "redis-waking",
         about: "a Redis client that waits at another pod gets a released lock",
         from: Form::Quick,
         run: |bench| Box::pin(redis_waking::run(bench)),
-    },
-    Scenario {
-        name: "ping-pong",
-        about: "one lock between two pods",
-        from: Form::Quick,
-        run: |bench| Box::pin(ping_pong::run(bench)),
-    },
-    Scenario {
-        name: "locality",
-        about: "two pods, 95 % of the locks their own",
-        from: Form::Quick,
-        run: |bench| Box::pin(locality::run(bench)),
     },
     Scenario {
         name: "gray",

@@ -7,6 +7,7 @@ use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 
 use crate::clients::GiveUp;
 use crate::footprint::kinds::KINDS;
+use crate::peers::delay_proxy::Delays;
 
 /// The default duration of the long run.
 pub const LONG_SECONDS: u64 = 1200;
@@ -22,7 +23,7 @@ pub struct ScenarioOptions {
     /// Numbers of workers in `pairs` and `new-names` [default: by the form]
     #[arg(long, value_delimiter = ',', value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub workers: Vec<usize>,
-    /// Measured seconds of each run in `pairs`, `new-names`, `steady`, `single` and the scenarios of contention [default: by the form]
+    /// Measured seconds of each run in `pairs`, `new-names`, `steady`, `single`, `distance` and the scenarios of contention [default: by the form]
     #[arg(long, value_parser = positive)]
     run_seconds: Option<f64>,
     /// Kinds of traffic in `footprint` [default: all in the form full, else two]
@@ -46,6 +47,15 @@ pub struct ScenarioOptions {
     /// Offered loads in `goodput`, as multiples of the capacity [default: 0.5,1,2,5,10]
     #[arg(long, value_delimiter = ',', value_parser = positive)]
     pub loads: Vec<f64>,
+    /// Round trip to and between the nodes in `distance` [default: 2]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(..=100))]
+    round_trip_ms: Option<u64>,
+    /// Time that is added to each sync in `distance` [default: 2]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(..=100))]
+    sync_ms: Option<u64>,
+    /// Run only the cases of `distance` whose names contain one of these texts
+    #[arg(long, value_delimiter = ',')]
+    cases: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -72,6 +82,17 @@ pub fn value_name(value: &impl ValueEnum) -> String {
 }
 
 impl ScenarioOptions {
+    pub fn delays(&self) -> Delays {
+        Delays {
+            one_way: Duration::from_millis(self.round_trip_ms.unwrap_or(2)) / 2,
+            sync_ms: self.sync_ms.unwrap_or(2),
+        }
+    }
+
+    pub fn has_case(&self, name: &str) -> bool {
+        self.cases.is_empty() || self.cases.iter().any(|it| name.contains(it))
+    }
+
     pub fn wait(&self) -> Duration {
         Duration::from_millis(self.wait_ms.unwrap_or(1_000))
     }

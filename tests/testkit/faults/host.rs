@@ -16,7 +16,7 @@ use super::stderr::LogPipe;
 pub const WALL_CLOCK: &str = include_str!("wall_clock.c");
 const SLOW_DISK: &str = include_str!("slow_disk.c");
 /// The size of `struct delay` in `slow_disk.c`.
-const DELAY_BYTES: u64 = 24;
+pub(super) const DELAY_BYTES: u64 = 24;
 /// The bridge that connects all hosts.
 pub(super) const SWITCH: &str = "switch";
 

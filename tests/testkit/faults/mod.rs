@@ -6,4 +6,5 @@ pub mod host;
 pub mod namespace;
 pub mod rows;
 pub mod site;
+pub mod slow_syncs;
 mod stderr;

@@ -29,7 +29,8 @@ struct delay {
 };
 
 struct call {
-    uint64_t id, since_ms;
+    uint64_t id;
+    double since_ms;
     // Where the delay lies between the minimum and the maximum, 0 to 1.
     double share;
     volatile struct delay *delay;
@@ -45,10 +46,10 @@ static void require(int condition, const char *what) {
     }
 }
 
-static uint64_t now_ms(void) {
+static double now_ms(void) {
     struct timespec time;
     clock_gettime(CLOCK_MONOTONIC, &time);
-    return time.tv_sec * 1000 + time.tv_nsec / 1000000;
+    return time.tv_sec * 1e3 + time.tv_nsec / 1e6;
 }
 
 #define NOTIFY(number) \
@@ -84,10 +85,12 @@ static void resume(int listener, uint64_t id) {
 // The filter applies to this process too, so it must not write or sync.
 static void supervise(int listener, volatile struct delay *control) {
     static struct call calls[CALLS_MAX];
+    double pause_ms = 0;
     for (int count = 0;;) {
         struct pollfd ready = {listener, count < CALLS_MAX ? POLLIN : 0, 0};
         struct seccomp_notif request = {0};
-        if (poll(&ready, 1, count ? 5 : -1) > 0 && ioctl(listener, SECCOMP_IOCTL_NOTIF_RECV, &request) == 0) {
+        struct timespec pause = {0, pause_ms * 1e6};
+        if (ppoll(&ready, 1, count ? &pause : NULL, NULL) > 0 && ioctl(listener, SECCOMP_IOCTL_NOTIF_RECV, &request) == 0) {
             int is_write = request.data.nr == SYS_write || request.data.nr == SYS_pwrite64;
             volatile struct delay *delay = &control[is_write];
             if (delay->max_ms && (!is_write || is_on_regular_file(&request))) {
@@ -98,11 +101,15 @@ static void supervise(int listener, volatile struct delay *control) {
             }
         }
         // Reads the delay again each time, so that a hung call returns when the fault ends.
+        pause_ms = 5;
         for (int at = count - 1; at >= 0; at--) {
             double min = calls[at].delay->min_ms, max = calls[at].delay->max_ms;
-            if (now_ms() - calls[at].since_ms >= min + calls[at].share * (max - min)) {
+            double left_ms = calls[at].since_ms + min + calls[at].share * (max - min) - now_ms();
+            if (left_ms <= 0) {
                 resume(listener, calls[at].id);
                 calls[at] = calls[--count];
+            } else if (left_ms < pause_ms) {
+                pause_ms = left_ms;
             }
         }
     }

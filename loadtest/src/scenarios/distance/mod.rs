@@ -1,0 +1,14 @@
+//! An ordinary deployment: jobs at a moderate rate in several pods, with links and disks that take time.
+
+mod deployment;
+mod interruptions;
+mod workloads;
+
+use super::bench::Bench;
+use deployment::Deployment;
+
+pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
+    let mut deployments = Deployment::start_all(bench).await?;
+    workloads::run(bench, &mut deployments).await?;
+    interruptions::run(bench, &mut deployments).await
+}

@@ -21,6 +21,15 @@ export function get(path, signal) {
   return send(path, { signal, headers: { accept: 'application/json' } });
 }
 
+/**
+ * Any other read of a lock would take its delegation back, and slow its apps down.
+ * @param {string} path
+ * @param {AbortSignal} [signal]
+ */
+export function getCached(path, signal) {
+  return get(`${path}${path.includes('?') ? '&' : '?'}consistency=cached`, signal);
+}
+
 export function post(path, body) {
   if (body === undefined) return send(path, { method: 'POST' });
   const headers = { 'content-type': 'application/json' };

@@ -1,6 +1,6 @@
 // Reads the newest records of one lock, and says what is missing from them.
 
-import { get, lockPath } from './api.js';
+import { getCached, lockPath } from './api.js';
 
 /**
  * @typedef {import('./timeline/feed.js').HistoryItem} HistoryItem
@@ -21,7 +21,7 @@ export async function readLockHistory(lock, signal) {
   let cursor = '';
   for (let requests = 1; ; requests += 1) {
     /** @type {Page} */
-    const page = await get(`${lockPath(lock)}/history?limit=${RECORDS_MAX - records.length}${cursor}`, signal);
+    const page = await getCached(`${lockPath(lock)}/history?limit=${RECORDS_MAX - records.length}${cursor}`, signal);
     records.push(...page.items);
     if (!page.next_cursor || records.length >= RECORDS_MAX) return { records, remark: remarkOn(page, records.length), requests };
     cursor = `&cursor=${encodeURIComponent(page.next_cursor)}`;

@@ -17,7 +17,7 @@ import { createReplayBar } from './panels/replay.js';
 import { createSearch } from './panels/search.js';
 import { createSessionsPanel } from './panels/sessions.js';
 import { createSidecarPanel } from './panels/sidecar.js';
-import { setForbidden } from './panels/status-line.js';
+import { recordOverview } from './panels/status-line.js';
 import { TimelinePanel } from './panels/timeline.js';
 import { createWaitGraphPanel } from './panels/wait-graph.js';
 import { startNavigation } from './views.js';
@@ -48,7 +48,7 @@ const panels = [
 function updatePanels(overview) {
   if (header.isPaused()) return;
   setTraceUrl(overview.trace_url);
-  setForbidden(overview.forbidden === true);
+  recordOverview(overview);
   latest = overview;
   callEach([header, replayBar, ...panels], (panel) => panel.update(overview));
 }

@@ -51,7 +51,7 @@ def view_reads_its_data_only_when_it_is_shown(env):
 
 
 @check
-def first_view_shows_a_wait_within_one_sidecar(env):
+def the_page_shows_a_delegation_and_does_not_take_it_back(env):
     def hold_under_a_delegation():
         granted = hold(sidecar, uuid.uuid4().hex, "inner", app={"service": "slow"}, wait_ms=30_000)
         return granted["claim_id"] if granted.get("local") else release(sidecar, granted["claim_id"])
@@ -61,8 +61,18 @@ def first_view_shows_a_wait_within_one_sidecar(env):
         wait_until_equal(True, lambda: ORDER in lanes(ui))
         holder = wait_for("a delegation", hold_under_a_delegation)
         wait(sidecar, "inner-2", "inner", app={"service": "patient"})
-        wait_until_equal(True, lambda: "patient" in ui.text("#wait-graph") and "slow" in ui.text("#timeline-ranking"))
-    release(sidecar, "inner-2", holder)
+        wait_until_equal({"pod-b": ["counted"]}, lambda: lanes(ui).get("inner"))
+        ui.page.locator("#lock-name").fill("inn")
+        ui.show("locks")
+        ui.page.locator("#held-search").fill("inner")
+        wait_until_equal(True, lambda: "granted by its pod" in ui.text("#held-locks"))
+    with open_page(env.browser, sidecar, "#lock=inner") as ui:
+        wait_until_equal(True, lambda: "granted by its pod" in ui.text("#lock-holders") and "granted" in ui.text("#lock-history-table"))
+        wait_until_equal({"pod-b": ["counted"]}, lambda: lanes(ui).get("inner"))
+        assert "quorum" not in ui.text("#lock"), ui.text("#lock")
+    release(sidecar, holder)
+    assert sidecar.read("/v1/claims/inner-2")["local"]
+    release(sidecar, "inner-2")
 
 
 @check
@@ -173,8 +183,8 @@ def lock_never_denies_its_history(env):
     cursor = str(why["history"][0]["revision"] + 1)
     first_page = {"status": 503, "json": {"title": "No quorum"}}
     with open_page(env.browser, env.sidecar_1, server_stops=True) as ui:
-        ui.page.route(f"**{path}/why", lambda route: route.fulfill(json=why | {"history": [], "why": "free, without history; nobody waits"}))
-        ui.page.route(re.compile(rf"{path}/history\?limit=\d+$"), lambda route: route.fulfill(**first_page))
+        ui.page.route(f"**{path}/why?*", lambda route: route.fulfill(json=why | {"history": [], "why": "free, without history; nobody waits"}))
+        ui.page.route(re.compile(rf"{path}/history\?limit=\d+&consistency=cached$"), lambda route: route.fulfill(**first_page))
         ui.select_lock("report")
         wait_until_equal("No quorum", lambda: ui.text("#lock-history .status-line"))
         assert not re.search("(?i)(no|without) history", ui.text("main")), ui.text("main")

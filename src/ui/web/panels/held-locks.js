@@ -1,6 +1,6 @@
 // The locks that are held now. The server searches and sorts them, so the page never has more than the rows that it shows.
 
-import { get } from '../api.js';
+import { getCached } from '../api.js';
 import { isCandidate, nameElement, processText, traceElement } from '../claim-names.js';
 import { el, setText } from '../dom.js';
 import { durationElement, formatInteger, integerElement, pluralize } from '../format.js';
@@ -31,7 +31,7 @@ const COLUMNS = [
   { header: 'Sidecar', value: ({ holder }) => identityElement(holder.identity), sort: 'holder' },
   { header: 'Process', value: ({ holder, delegated }) => (delegated ? '' : processText(holder)) },
   { header: 'Mode', value: ({ mode }) => mode },
-  { header: 'Held for', value: (lock) => durationElement(lock.held_ms), numeric: true, sort: 'age' },
+  { header: 'Held for', value: (lock) => (lock.delegated ? '' : durationElement(lock.held_ms)), numeric: true, sort: 'age' },
   { header: 'Waiters', value: waitersElement, numeric: true, sort: 'waiters' },
   { header: 'Trace', value: ({ holder, delegated }) => (delegated ? '' : traceElement(holder.trace_id)) },
 ];
@@ -111,7 +111,7 @@ export class HeldLocksPanel {
     this.#isLoading = true;
     const [path, revision, began] = [this.#path(), this.#revision, performance.now()];
     /** @type {HeldLocks | Error} */
-    const answer = await get(path).catch((error) => error);
+    const answer = await getCached(path).catch((error) => error);
     const now = performance.now();
     this.#dueAt = now + Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, (now - began) * PAUSE_PER_REQUEST_TIME));
     this.#isLoading = false;
@@ -124,7 +124,7 @@ export class HeldLocksPanel {
   /** @param {HeldLocks} locks */
   #show(locks) {
     const { items, total, truncated } = locks;
-    this.#statusLine.update(locks, truncated ? 'This list is incomplete: there are too many locks to read all of them.' : '');
+    this.#statusLine.updateCached(locks, truncated ? 'This list is incomplete: there are too many locks to read all of them.' : '');
     this.#items = items;
     this.#showRows();
     this.#table.showOrder(this.#sort, this.#isDescending);
@@ -138,12 +138,13 @@ export class HeldLocksPanel {
 
 /** @param {HeldLock} lock */
 function holderElement({ holder, holder_count: count, delegated }) {
-  if (delegated) return el('em', { class: 'muted', title: 'The sidecar has not reported whether an app uses the lock.' }, 'delegated');
+  if (delegated) return el('em', { class: 'muted', title: 'The lock is delegated. Only its sidecar knows whether an app holds it now.' }, 'granted by its pod');
   return el('span', {}, nameElement(holder), count > 1 ? el('small', {}, ` and ${formatInteger(count - 1)} more`) : undefined);
 }
 
 /** @param {HeldLock} lock */
-function waitersElement({ waiters, hasOnlyStandbys }) {
+function waitersElement({ waiters, delegated, hasOnlyStandbys }) {
+  if (delegated && waiters === 0) return el('span', { class: 'muted' }, 'unknown');
   if (waiters > 0 && hasOnlyStandbys) return el('span', { class: 'muted' }, integerElement(waiters), ' on standby');
   return el('span', { class: waiters > 0 ? 'count' : 'muted' }, integerElement(waiters));
 }

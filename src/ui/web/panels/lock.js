@@ -1,6 +1,6 @@
 // The selected lock: who holds it, who waits and why, and what happened before.
 
-import { get, lockPath } from '../api.js';
+import { getCached, lockPath } from '../api.js';
 import { claimName, isCandidate, nameElement, processText, traceElement, withoutIds } from '../claim-names.js';
 import { byId, el, setText } from '../dom.js';
 import { durationElement, formatTime, integerElement, pluralize } from '../format.js';
@@ -12,6 +12,8 @@ import { createStatusLine } from './status-line.js';
 
 /** A history that took several requests is read less often. */
 const PAUSE_PER_FURTHER_REQUEST_MS = 1_000;
+
+const DELEGATED = 'A sidecar with the delegation grants this lock by itself. To see its holders and waiters, run “sidelock locks why”.';
 
 export function createLockPanel() {
   const [statusLine, historyLine] = ['lock', 'lock-history'].map(createStatusLine);
@@ -34,11 +36,11 @@ export function createLockPanel() {
   };
   /** @param {AbortSignal} signal */
   const loadState = async (signal) => {
-    const loaded = await get(`${lockPath(lock)}/why`, signal);
+    const loaded = await getCached(`${lockPath(lock)}/why`, signal);
     signal.throwIfAborted();
     if (loaded.history[0]?.revision !== state?.history[0]?.revision) historyDueAt = 0;
     state = loaded;
-    statusLine.update(state);
+    statusLine.updateCached(state);
   };
   /** @param {AbortSignal} signal */
   const loadHistory = async (signal) => {
@@ -95,7 +97,8 @@ function showState(explanation, tables) {
   byId('lock-state').dataset.state = state;
   // A node of an earlier release says "without history" after it has searched only its newest records.
   const summary = why.replace(/^free, without history/, 'free');
-  setText(byId('lock-summary'), withoutIds(summary, claims));
+  const isUnreported = holders.some(({ delegated }) => delegated);
+  setText(byId('lock-summary'), withoutIds(summary, claims) + (isUnreported ? `. ${DELEGATED}` : ''));
   tables.holders.update(holders);
   tables.queue.update(queue.map((waiter) => ({ ...waiter, why: (isCandidate(waiter) ? 'standby: ' : '') + withoutIds(waiter.why, claims) })));
   const shown = length > queue.length ? `, first ${queue.length} shown` : '';
@@ -110,13 +113,17 @@ const claimColumns = [
 ];
 
 function createHoldersTable() {
+  // The cluster knows only the first claim of a delegation, which has usually ended.
+  const ofClaim = (value) => (holder) => (holder.delegated ? '' : value(holder));
   return createTable('Holders', [
-    ...claimColumns,
+    { header: 'Who', value: (holder) => (holder.delegated ? el('em', { class: 'muted' }, 'granted by its pod') : nameElement(holder)) },
+    { header: 'Sidecar', value: (holder) => identityElement(holder.identity) },
+    { header: 'Process', value: ofClaim(processText) },
     { header: 'Mode', value: modeText },
-    { header: 'Fencing token', value: (holder) => integerElement(holder.token), numeric: true },
-    { header: 'Held for', value: (holder) => durationElement(holder.held_ms), numeric: true },
+    { header: 'Fencing token', value: ofClaim((holder) => integerElement(holder.token)), numeric: true },
+    { header: 'Held for', value: ofClaim((holder) => durationElement(holder.held_ms)), numeric: true },
     { header: 'State', value: holderState },
-    { header: 'Value and metadata', value: appData },
+    { header: 'Value and metadata', value: ofClaim(appData) },
   ], claimKey, 'No claim holds this lock.');
 }
 
@@ -127,7 +134,7 @@ function createQueueTable() {
     { header: 'Mode', value: modeText },
     { header: 'Priority', value: (waiter) => integerElement(waiter.priority), numeric: true },
     { header: 'Reason', value: (waiter) => waiter.why },
-  ], claimKey, 'No claim waits for this lock.');
+  ], claimKey, 'No claim waits in the cluster’s queue.');
 }
 
 function createHistoryTable() {

@@ -1,6 +1,6 @@
 // The search field for locks, with suggestions from the API.
 
-import { get } from '../api.js';
+import { getCached } from '../api.js';
 import { byId, el } from '../dom.js';
 import { fromInert, inert } from '../inert-text.js';
 import { lockHref } from '../selected-lock.js';
@@ -15,7 +15,7 @@ export function createSearch() {
     const prefix = input.value;
     if (prefix === '') return;
     // Without suggestions, the whole name can still be typed: errors are ignored.
-    const locks = await get(`/v1/locks?limit=20&prefix=${encodeURIComponent(fromInert(prefix))}`).catch(() => undefined);
+    const locks = await getCached(`/v1/locks?limit=20&prefix=${encodeURIComponent(fromInert(prefix))}`).catch(() => undefined);
     if (locks === undefined || prefix !== input.value) return;
     byId('lock-suggestions').replaceChildren(...locks.items.map(({ name }) => el('option', { value: inert(name) })));
   });

@@ -9,10 +9,15 @@ const UNKNOWN_AGE_MS = 2 ** 32 - 1;
 const FORBIDDEN = 'This panel needs the right to read locks. The access rules do not give it to this identity.';
 
 let isForbidden = false;
+let isServerCurrent = true;
 
-/** Whether the overview lacks the data about all locks because of the access rules. */
-export function setForbidden(forbidden) {
-  isForbidden = forbidden;
+/**
+ * Notes whether the access rules hide the data about all locks, and whether a quorum confirms the server's data.
+ * @param {{forbidden?: boolean, sessions?: {consistency: string}}} overview
+ */
+export function recordOverview({ forbidden, sessions }) {
+  isForbidden = forbidden === true;
+  isServerCurrent = sessions?.consistency === 'linearizable';
 }
 
 export function createStatusLine(panelId) {
@@ -31,6 +36,10 @@ export function createStatusLine(panelId) {
       const missing = (data?.missing_clusters ?? []).map((name) => `Not shown: the locks of cluster ${name}.`);
       const warning = freshnessWarning(data);
       show([...missing, warning || hint].join(' ').trim(), warning !== '');
+    },
+    /** The same for the result of `getCached`, which needs a warning only while the overview does. */
+    updateCached(data, hint = '') {
+      this.update(isServerCurrent ? { ...data, consistency: 'linearizable' } : data, hint);
     },
     showForbidden: () => show(FORBIDDEN, false, true),
     showError: (error) => show(error.message, true, error.status === 403),

@@ -1,6 +1,5 @@
 // The timeline: who held a lock or the locks of a prefix, who waited, and who made others wait.
 
-import { get, lockPath } from '../api.js';
 import { setText } from '../dom.js';
 import { formatDuration, formatInteger, formatTime, pluralize } from '../format.js';
 import { fromInert, inert } from '../inert-text.js';
@@ -34,7 +33,6 @@ const MARGIN_MS = 300_000;
 /** A large history is drawn less often than every second, so that the page keeps responding. */
 const PAUSE_PER_DRAWING_TIME = 10;
 const PAUSE_MAX_MS = 5_000;
-const RECALL_INTERVAL_MS = 3_000;
 
 /** @param {string} name */
 const part = (name) => /** @type {HTMLInputElement} */ (document.getElementById(`timeline-${name}`));
@@ -56,7 +54,6 @@ export class TimelinePanel {
   /** The time that the loaded records describe. Bars end here at the latest, because a later end may not be loaded yet. */
   #loadedUntil = 0;
   #dueAt = 0;
-  #recallDueAt = 0;
   #showDetails = createDetails(part('details'));
 
   constructor() {
@@ -135,7 +132,7 @@ export class TimelinePanel {
     if (!this.#overview || !isInCurrentView('timeline')) return;
     const state = readUrlState();
     const prefix = state.lock ?? state.prefix ?? '';
-    const { from, period } = this.#wantedRange();
+    const { from } = this.#wantedRange();
     if (this.#feed?.prefix !== prefix || from < this.#feed.since) {
       this.#feed?.close();
       this.#feed = new HistoryFeed(prefix, from - MARGIN_MS);
@@ -153,19 +150,6 @@ export class TimelinePanel {
     this.#loadedUntil = Math.min(until, feed.lagsAt);
     this.#draw();
     this.#dueAt = began + Math.min(PAUSE_MAX_MS, (performance.now() - began) * PAUSE_PER_DRAWING_TIME);
-    // With a prefix, the feed has recalled its delegations.
-    if (prefix === '' && period && !this.#overview.replay && !document.hidden) this.#recallSomeDelegations();
-  }
-
-  /** Waits for a delegated lock reach the history only when its sidecar returns it. The most contended locks go first. */
-  async #recallSomeDelegations() {
-    if (performance.now() < this.#recallDueAt) return;
-    this.#recallDueAt = Infinity;
-    const isUnreported = (/** @type {Span} */ { kind, end }) => kind === 'counted' && end === Infinity;
-    const delegated = this.#groups.filter(({ lanes }) => lanes.some(({ spans }) => spans.some(isUnreported)));
-    // After an error, the bar still says that the grants are not reported.
-    for (const { lock } of delegated.slice(0, LOCKS_MAX)) await get(`${lockPath(lock)}/why`).catch(() => undefined);
-    this.#recallDueAt = performance.now() + RECALL_INTERVAL_MS;
   }
 
   #draw() {

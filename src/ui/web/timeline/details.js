@@ -50,7 +50,7 @@ export function describeSpan(span, now) {
     if (count) return `The sidecar ${name} granted ${lock} ${pluralize(count, 'time')} by itself. History has only this count.`;
     return cause
       ? `The sidecar ${name} granted ${lock} by itself, and had not reported to whom when ${ending}.`
-      : `The sidecar ${name} grants ${lock} by itself. It reports to whom when you select the lock in a running cluster.`;
+      : `The sidecar ${name} grants ${lock} by itself. It reports to whom when it returns the delegation.`;
   }
   if (span.end === Infinity) {
     if (isStandby(span)) return `${name} has stood by for ${time} in the election ${lock}.`;

@@ -1,6 +1,6 @@
 // Loads the history of a prefix from all clusters, and then only what is new.
 
-import { get } from '../api.js';
+import { get, getCached } from '../api.js';
 
 /**
  * @typedef {import('../claim-names.js').Claim} Claim
@@ -9,7 +9,7 @@ import { get } from '../api.js';
  *   locks: {name: string, mode: string, token?: number}[], waited_ms?: number, held_ms?: number,
  *   delegated?: boolean, unlisted_grants?: number, refused_tries?: number,
  * }} HistoryItem
- * @typedef {{name: string, consistency: string, holders: Claim[], holder_count: number, queue: Claim[], queue_length: number}} LockState
+ * @typedef {{name: string, holders: (Claim & {delegated?: boolean})[], holder_count: number, queue: Claim[], queue_length: number}} LockState
  * @typedef {{source: string, after: number, items: Map<string | number, HistoryItem>}} Log
  */
 
@@ -24,7 +24,6 @@ export class HistoryFeed {
   #logs = new Map();
   #aborter = new AbortController();
   #listedAt = -Infinity;
-  #recalls;
   /** @type {string[]} */
   #otherClusters = [];
   /**
@@ -53,10 +52,8 @@ export class HistoryFeed {
   /**
    * @param {string} prefix
    * @param {number} since Unix time in milliseconds
-   * @param {{recalls?: boolean}} [options] whether the feed may recall delegations, to learn who uses these locks
    */
-  constructor(prefix, since, { recalls = true } = {}) {
-    this.#recalls = recalls;
+  constructor(prefix, since) {
     this.prefix = prefix;
     this.since = since;
   }
@@ -110,15 +107,13 @@ export class HistoryFeed {
 
   /** @param {number} now */
   async #loadLocks(now) {
-    // A current list makes sidecars return their delegations. An open page must not do that to all locks all the time.
-    const isCached = !this.#recalls || (this.isLoaded && this.prefix === '');
-    if (isCached && now < this.#listedAt + CENSUS_INTERVAL_MS) return;
+    if (this.prefix === '' && now < this.#listedAt + CENSUS_INTERVAL_MS) return;
     this.#listedAt = now;
-    const path = `/v1/locks?limit=1000&prefix=${encodeURIComponent(this.prefix)}${isCached ? '&consistency=cached' : ''}`;
+    const path = `/v1/locks?limit=1000&prefix=${encodeURIComponent(this.prefix)}`;
     // The history reports an outage too, and needs the right to only some of the locks.
-    const list = await get(path, this.#aborter.signal).catch(() => undefined);
+    const list = await getCached(path, this.#aborter.signal).catch(() => undefined);
     if (!list) return;
-    if (!isCached || !this.#recalls) this.locks = list.items;
+    this.locks = list.items;
     if (!list.next_cursor && !list.missing_clusters) this.census = { locks: list.items, before: now - CENSUS_INTERVAL_MS };
   }
 
@@ -129,7 +124,7 @@ export class HistoryFeed {
    */
   async #loadLog(cluster, source, now) {
     const key = `${source} ${cluster}`;
-    // No record has the revision 1, and a read from 0 would recall the delegations again.
+    // No record has the revision 1, and a read from 0 would take delegations back.
     const log = this.#logs.get(key) ?? { source, after: 1, items: new Map() };
     this.#logs.set(key, log);
     const query = `source=${source}&limit=1000&prefix=${encodeURIComponent(this.prefix)}`

@@ -22,7 +22,7 @@ const LOADS_MAX = 4;
  * @param {{lock: string, wait_max_ms: number}[]} current dates the waits that are older than the loaded records
  */
 export async function loadPastContention({ from, to }, isSidecar, current) {
-  const feed = new HistoryFeed('', from - WINDOW_MS, { recalls: false });
+  const feed = new HistoryFeed('', from - WINDOW_MS);
   for (let loads = 0; loads < LOADS_MAX && (!feed.isLoaded || feed.isBehind); loads += 1) await feed.load(isSidecar, to);
   const { spans } = buildSpans(feed);
   if (spans.length === 0 && feed.problems.length > 0) return undefined;

@@ -64,8 +64,7 @@ const timeOf = ({ time }) => Date.parse(time ?? '');
 export function buildSpans(feed) {
   const lives = feed.items('table').flatMap(groupByClaim);
   const attempts = feed.items('attempts').flat();
-  const confirmed = feed.locks.filter((lock) => lock.consistency === 'linearizable');
-  const holders = new Set(confirmed.flatMap((lock) => lock.holders.map(claimKey)));
+  const holders = new Set(feed.locks.flatMap((lock) => lock.holders.filter(({ delegated }) => !delegated).map(claimKey)));
   // The table records some of the attempts too, but the sidecar knows better.
   const attempted = new Set(attempts.map(claimKey));
   const isReported = (/** @type {Life} */ { last, ended }) => (
@@ -169,6 +168,7 @@ function holdOf({ granted, breakAsked, ended, listedFrom }, isKnownToHold) {
  * @returns {Span[]}
  */
 function liveSpans({ name: lock, holders, queue }) {
+  const kindOf = (/** @type {number} */ index) => (holders[index].delegated ? 'counted' : 'hold');
   return [...holders, ...queue].map((claim, index) => (
-    { kind: index < holders.length ? 'hold' : 'wait', lock, claim, start: -Infinity, end: Infinity }));
+    { kind: index < holders.length ? kindOf(index) : 'wait', lock, claim, start: -Infinity, end: Infinity }));
 }

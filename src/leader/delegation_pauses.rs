@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sidelock_table::command::{Command, Operation};
+use sidelock_table::id::LockName;
 use sidelock_table::views::name_filter::NameFilter;
 
 /// Prefixes in one log entry. If the lists cover more, all delegations pause.
@@ -24,21 +24,8 @@ impl DelegationPauses {
         }
     }
 
-    /// For a table that is too old for [`Self::prefixes`]: a request for no tokens is granted without a delegation. Requests
-    /// that are queued already can still get theirs.
-    pub(crate) fn deny_requests(&self, commands: &mut [Command]) {
-        for command in commands {
-            if let Command::Operate(operate) = command
-                && let Operation::Delegate {
-                    acquire,
-                    block_size,
-                } = &mut operate.operation
-                && let [lock] = acquire.locks.as_slice()
-                && self.0.keys().any(|names| names.contains(&lock.name))
-            {
-                *block_size = 0;
-            }
-        }
+    pub(crate) fn contains(&self, name: &LockName) -> bool {
+        self.0.keys().any(|names| names.contains(name))
     }
 
     pub(crate) fn prefixes(&self) -> Vec<Arc<str>> {

@@ -2,6 +2,7 @@
 //! in; replies, log entries and the next wake-up come out. A node (`sidelock-core`) and the simulations drive the same [`Leader`].
 
 pub mod delegation_pauses;
+mod delegation_rule;
 pub mod history_retention;
 mod late_revisions;
 pub mod proposals;

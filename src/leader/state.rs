@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::delegation_pauses::DelegationPauses;
+use crate::delegation_rule::DelegationRule;
 use crate::history_retention::{HistoryRetention, HistoryTrimmer};
 use crate::proposals::next_entry::Proposals;
 use crate::proposals::proposal_queue::{EntryContents, ReplyReceiver};
@@ -62,6 +63,7 @@ pub struct Leader {
     sweeper: Sweeper,
     hot_locks: HotLocks,
     delegation_pauses: DelegationPauses,
+    delegation_rule: DelegationRule,
     history: HistoryTrimmer,
     quota: QuotaSetter,
     /// See [`sidelock_table::state::lock_table::Counters::clock_revision`].
@@ -104,6 +106,7 @@ impl Leader {
         self.record_table(table);
         self.expiry.reload(now, table);
         self.hot_locks = HotLocks::default();
+        self.delegation_rule = DelegationRule::default();
         self.restart_timers(now, table);
     }
 
@@ -182,9 +185,12 @@ impl Leader {
         let deadlock = proposals.next_deadlock(table, log_index);
         match proposals.seal(table, deadlock, self.hints(now, table), freeing) {
             Some(mut entry) => {
-                if !table.has(Feature::PausedDelegations) {
-                    self.delegation_pauses.deny_requests(&mut entry.commands);
-                }
+                // Without the hint, a request that is queued already can still get its delegation.
+                let lacks_hint = !table.has(Feature::PausedDelegations);
+                let is_paused =
+                    |name: &LockName| lacks_hint && self.delegation_pauses.contains(name);
+                let rule = &mut self.delegation_rule;
+                entry.earned = rule.review(now, table, &mut entry.commands, is_paused);
                 NextEntry::Propose(entry)
             }
             None => NextEntry::Wait(self.sweeper.next_step_at()),

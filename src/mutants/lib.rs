@@ -206,6 +206,10 @@ mutants! {
     /// Claims with different semaphore limits hold permits of one lock together.
     SemaphoreLimitsMixed by "rules the_first_of_two_semaphore_limits_wins",
     // Delegations.
+    /// The leader delegates a lock to every sidecar that asks.
+    UnearnedDelegation by "sim behind_a_load_balancer_delegations_cost_almost_nothing",
+    /// A request for a delegation leaves the queue as early as the waiters ahead of it.
+    BatchWithdrawn by "sim a_busy_lock_returns_to_its_rate_after_an_interruption",
     /// The sidecar grants a delegated lock after the deadline of its session.
     GrantPastDeadline by "lock_manager past_the_deadline_nothing_is_granted_locally",
     /// The sidecar grants a delegated lock in read-only mode.
@@ -343,8 +347,8 @@ mutants! {
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
     /// A sidecar without a quorum confirms the tokens of its own claims, although an operator may have broken their locks.
     TokenConfirmedWithoutQuorum by "quorum 1",
-    /// The sidecar calls a local read linearizable although the lock is recalled.
-    StaleReadLinearizable by "lock_manager a_recalled_lock_is_not_read_locally",
+    /// The sidecar answers a linearizable read from its delegation.
+    StaleReadLinearizable by "lock_manager only_the_cluster_can_say_that_nobody_waits_for_a_delegated_lock",
 
     // Hot locks.
     /// A sidecar reports a timeout first, and cancels the claim afterwards.

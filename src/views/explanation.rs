@@ -23,8 +23,6 @@ pub struct HolderExplanationBody<'a> {
     /// how long the sidecar has had the delegation.
     #[schema(example = 1200)]
     pub held_ms: u64,
-    /// Whether the holder is a sidecar with the delegation of the lock. One of its claims may hold the lock.
-    pub delegated: bool,
     /// The claim that holds the delegated lock, if the sidecar has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -34,9 +32,12 @@ pub struct HolderExplanationBody<'a> {
 impl<'a> From<&'a HolderDetails> for HolderExplanationBody<'a> {
     fn from(details: &'a HolderDetails) -> Self {
         Self {
-            holder: (&details.holder).into(),
+            // A node before 0.6.0 marks a delegation only in the details.
+            holder: HolderBody {
+                delegated: details.is_delegated,
+                ..(&details.holder).into()
+            },
             held_ms: millis(details.held_for),
-            delegated: details.is_delegated,
             user: details.local_holder.as_ref().map(ClaimSummaryBody::from),
         }
     }

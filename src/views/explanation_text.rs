@@ -34,7 +34,10 @@ pub fn describe_lock(view: &LockExplanation) -> String {
 
 fn describe_queue(view: &LockExplanation) -> String {
     let Some(next) = view.queue.first().filter(|_| view.waiter_count > 0) else {
-        return "nobody waits".to_owned();
+        return match view.holders.iter().any(|it| it.is_delegated) {
+            true => "nobody waits at the cluster".to_owned(),
+            false => "nobody waits".to_owned(),
+        };
     };
     let waiters = match view.waiter_count {
         1 => "1 claim waits".to_owned(),
@@ -188,6 +191,7 @@ mod tests {
                 metadata: BTreeMap::new(),
                 value: None,
                 break_requested: false,
+                is_delegated: false,
             },
             held_for: Duration::from_millis(held_ms),
             is_delegated: false,
@@ -252,7 +256,7 @@ mod tests {
         delegated.holders[0].is_delegated = true;
         assert_eq!(
             describe_lock(&delegated),
-            "held by the sidecar pod-1, which has had the delegation for 2.0 s; nobody waits"
+            "held by the sidecar pod-1, which has had the delegation for 2.0 s; nobody waits at the cluster"
         );
         delegated.holders[0].holder.break_requested = true;
         delegated.holders[0].local_holder = Some(ClaimSummary {
@@ -263,7 +267,7 @@ mod tests {
         assert_eq!(
             describe_lock(&delegated),
             "held by u on pod-1, which has had the delegation for 2.0 s (break requested); \
-             nobody waits"
+             nobody waits at the cluster"
         );
         let mut closed = view(Vec::new());
         let free = "free, without history; nobody waits";

@@ -54,6 +54,7 @@ pub struct HeldLockList<'a> {
     /// The number of all locks that match, including delegated ones.
     total: u64,
     /// Whether a cluster has more than 250,000 locks or holders that the caller may read. Only the first by name were searched.
+    /// With `sort=waiters`, also true if there were too many delegated locks to find all waiters.
     truncated: bool,
     #[serde(flatten)]
     freshness: FreshnessBody<'a>,

@@ -121,6 +121,11 @@ pub struct HolderBody<'a> {
     pub value: Option<&'a str>,
     /// Whether an operator has requested to break the lock.
     pub breaking: bool,
+    /// Whether the lock is delegated to the sidecar `identity`, which grants it by itself. The other fields then describe the first
+    /// of these grants, which may have ended.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub delegated: bool,
 }
 
 /// A claim that waits for a lock.
@@ -199,6 +204,7 @@ impl<'a> From<&'a HolderView> for HolderBody<'a> {
             metadata: Cow::Borrowed(&view.metadata),
             value: view.value.as_deref(),
             breaking: view.break_requested,
+            delegated: view.is_delegated,
         }
     }
 }

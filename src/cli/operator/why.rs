@@ -85,9 +85,9 @@ fn claim_cells(
 
 fn holder_row(holder: &HolderExplanationBody) -> Row {
     let user = holder.user.as_ref().map(|user| user.claim_id);
-    let note = match (holder.delegated, user) {
+    let note = match (holder.holder.delegated, user) {
         (true, Some(user)) => format!("delegated, used by {user}"),
-        (true, None) => "delegated, unused".to_owned(),
+        (true, None) => "delegated".to_owned(),
         _ if holder.holder.breaking => "asked to release it".to_owned(),
         _ => String::new(),
     };

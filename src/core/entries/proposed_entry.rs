@@ -1,5 +1,6 @@
 //! A log entry that is being written, and the receivers of its replies.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -50,6 +51,8 @@ pub struct ProposedEntry {
     pub commands: Vec<Command>,
     /// See [`EntryContents::receivers`].
     receivers: Vec<ReplyTo>,
+    /// See [`EntryContents::earned`].
+    earned: BTreeSet<ClaimRef>,
     /// Recorded only if one of the operations is traced.
     pub span: Arc<SpanHandle>,
     pub started: Instant,
@@ -72,6 +75,7 @@ impl ProposedEntry {
             command_count: contents.commands.len(),
             commands: contents.commands,
             receivers: contents.receivers,
+            earned: contents.earned,
             started,
         }
     }
@@ -104,7 +108,7 @@ impl ProposedEntry {
             }
         };
         distribute_replies(receivers, replies, |receiver, reply| {
-            receiver.send(reply, self.started, telemetry)
+            receiver.send(reply, &self, telemetry)
         });
     }
 }
@@ -164,7 +168,7 @@ impl ReplyTo {
         }
     }
 
-    fn send(self, reply: Reply, entry_started: Instant, telemetry: &LeaderTelemetry) {
+    fn send(self, reply: Reply, entry: &ProposedEntry, telemetry: &LeaderTelemetry) {
         match (self, reply) {
             (Self::Renewal(renewal, outbox), Reply::Renewed(replies)) => {
                 let (session, number) = (renewal.session, renewal.number);
@@ -172,14 +176,15 @@ impl ReplyTo {
             }
             (Self::Operation(pending), Reply::Operated(reply)) => {
                 telemetry.record_reply(pending.kind, pending.claim, &reply);
-                let reply = convert::encode_operation_reply(pending.claim.seq, &reply);
+                let mut reply = convert::encode_operation_reply(pending.claim.seq, &reply);
+                reply.delegation_unearned = !entry.earned.contains(&pending.claim);
                 pending.outbox.push_reply(reply);
             }
             (Self::Renewal(..) | Self::Operation(_), other) => {
                 unreachable!("a request of a session has the reply {other:?}")
             }
             // The caller may have stopped waiting.
-            (Self::Caller(sender, _), reply) => drop(sender.send(Ok((reply, entry_started)))),
+            (Self::Caller(sender, _), reply) => drop(sender.send(Ok((reply, entry.started)))),
             (Self::Nobody, _) => {}
         }
     }

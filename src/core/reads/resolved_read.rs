@@ -11,13 +11,11 @@ use super::table_reader::TableReader;
 use crate::auth::access::Rights;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_queries::{AnyOutput, AnyQuery, Scope};
-use sidelock_table::Table;
-use sidelock_table::id::{LockName, Revision};
-use sidelock_table::state::lock_table::ClaimStage;
+use sidelock_table::id::LockName;
 use sidelock_table::views::locks::PAGE_MAX;
 
 /// Bounds the work of one read. After the last round, a list may have a short page.
-const ROUNDS_MAX: usize = 4;
+const ROUNDS_MAX: usize = 16;
 /// No third round begins later, because a sidecar reports a missing quorum if its read has no answer after some seconds.
 const LAST_ROUND_AFTER: Duration = Duration::from_secs(1);
 
@@ -34,8 +32,7 @@ pub(super) async fn read_resolved(
         reader.wait_until_swept(name).await;
     }
     let (began, visible) = (reader.now(), query.visible(&rights.readable()));
-    let revision = reader.read(|table| table.counters().revision);
-    let pauses = query.scope().lock().is_none() && query.wait().is_zero();
+    let is_list = query.scope().lock().is_none() && query.wait().is_zero();
     let mut pause = None;
     // If the first delegations are in use, a small page needs no more of them.
     let mut count_max = query.profile().items_max.unwrap_or(1).min(PAGE_MAX);
@@ -46,7 +43,7 @@ pub(super) async fn read_resolved(
         let mut locks = reader.read(|table| bounded.locks_to_resolve(table, &visible, count_max));
         locks.append(&mut shown);
         let locks = only_delegated(reader, locks);
-        if pauses && !locks.is_empty() {
+        if is_list && !locks.is_empty() {
             pause.get_or_insert_with(|| reader.pause_delegations(query.covered(&visible)));
         }
         let resolved = reader.resolve_delegations(&locks).await;
@@ -55,15 +52,12 @@ pub(super) async fn read_resolved(
             return reader.poll_query(query, rights).await;
         }
         let output = reader.poll_query(&bounded, rights).await?;
-        if !query.wait().is_zero() {
+        if !is_list {
             return Ok(output);
         }
         // A query that sorts all locks cannot name the ones that it shows before it has run.
         shown = only_delegated(reader, query.shown_locks(&output));
-        let is_outdated = match pauses {
-            true => !shown.is_empty(),
-            false => reader.read(|table| has_delegation_up_to(table, &shown, revision)),
-        };
+        let is_outdated = !shown.is_empty();
         let is_late = round > 1 && reader.now().since(began) >= LAST_ROUND_AFTER;
         if round == ROUNDS_MAX || is_late || locks.is_empty() && shown.is_empty() {
             return match is_outdated {
@@ -73,7 +67,8 @@ pub(super) async fn read_resolved(
         }
         // Further delegations have taken the places of the resolved ones, and more may follow.
         if is_outdated && round > 1 {
-            shown.extend(reader.read(|table| table.delegated_locks(&visible, PAGE_MAX).0));
+            let covered = query.covered(&visible);
+            shown.extend(reader.read(|table| table.delegated_locks(&covered, PAGE_MAX).0));
         }
         (round, count_max) = (round + 1, PAGE_MAX);
     }
@@ -84,12 +79,4 @@ fn only_delegated(reader: &TableReader, mut locks: Vec<LockName>) -> Vec<LockNam
     locks.dedup();
     reader.read(|table| locks.retain(|name| !table.delegations_of(name).is_empty()));
     locks
-}
-
-/// Whether one of these locks was delegated at this revision or before.
-fn has_delegation_up_to(table: &Table, locks: &[LockName], revision: Revision) -> bool {
-    let delegations = locks.iter().flat_map(|name| table.delegations_of(name));
-    delegations.filter_map(|it| table.claim(it)).any(
-        |it| matches!(it.stage, ClaimStage::Holding { granted_at, .. } if granted_at <= revision),
-    )
 }

@@ -213,7 +213,8 @@ impl TableReader {
         names: &[LockName],
     ) -> Result<(), UnresolvedDelegation> {
         let role = self.0.group.leadership().borrow().role();
-        let resolution = Resolution::begin(self.now(), role, names.to_vec());
+        let resolution =
+            self.read(|table| Resolution::begin(self.now(), role, table, names.to_vec()));
         let begin_round = |table: &Table| {
             let round = resolution.next_round(self.now(), table)?;
             Ok(round.map(|wait| (self.begin_wait(&wait), wait)))

@@ -8,7 +8,7 @@ use super::fair_queue::{FairQueue, Urgency};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::collections::work_budget::VALUE_RENEWALS_MAX;
 use sidelock_table::command::{Change, Command, LeaseRenewal, Operation, Renewal};
-use sidelock_table::id::{ClaimId, SessionKey};
+use sidelock_table::id::{ClaimId, ClaimRef, SessionKey};
 
 /// Renewals of sessions in one entry. To apply so many takes some milliseconds.
 const ENTRY_RENEWALS_MAX: usize = 8_192;
@@ -40,6 +40,8 @@ pub struct EntryContents<R> {
     pub commands: Vec<Command>,
     /// In the order of the commands. [`Command::Renew`] and [`Command::RenewLeases`] have one for each renewal.
     pub receivers: Vec<R>,
+    /// The replies to all other operations get the flag `delegation_unearned`.
+    pub earned: BTreeSet<ClaimRef>,
     bytes: usize,
 }
 
@@ -353,6 +355,7 @@ impl<R> Default for EntryContents<R> {
         Self {
             commands: Vec::new(),
             receivers: Vec::new(),
+            earned: BTreeSet::new(),
             bytes: 0,
         }
     }

@@ -7,7 +7,7 @@ use crate::state::Role;
 use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
 use sidelock_table::effect::Effect;
-use sidelock_table::id::LockName;
+use sidelock_table::id::{LockName, Revision};
 
 /// Time for sidecars to report the local claims of their delegations.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,16 +21,23 @@ pub struct UnresolvedDelegation;
 
 pub struct Resolution {
     locks: Vec<LockName>,
+    /// Later delegations need no request: they were granted during the read, when the table had all claims of their locks.
+    revision: Revision,
     deadline: Instant,
 }
 
 impl Resolution {
-    pub fn begin(now: Instant, role: Role, locks: Vec<LockName>) -> Self {
+    pub fn begin(now: Instant, role: Role, table: &Table, locks: Vec<LockName>) -> Self {
         let deadline = now + role.slow_commit_timeout.unwrap_or(RESOLVE_TIMEOUT);
-        Self { locks, deadline }
+        let revision = table.counters().revision;
+        Self {
+            locks,
+            revision,
+            deadline,
+        }
     }
 
-    /// The next round of requests. `None` once the table contains all claims of the locks.
+    /// The next round of requests. `None` once all delegations from before [`Self::begin`] are back.
     ///
     /// # Errors
     /// If a sidecar does not answer within a second, or within some seconds while the cluster is slow.
@@ -39,15 +46,16 @@ impl Resolution {
         now: Instant,
         table: &Table,
     ) -> Result<Option<Wait>, UnresolvedDelegation> {
+        let delegations_of = |name: &LockName| table.delegations_up_to(name, self.revision);
         // Watching one lock is enough: all sidecars are asked in each round, and rounds repeat until none is left.
-        let is_delegated = |name: &&LockName| !table.delegations_of(name).is_empty();
+        let is_delegated = |name: &&LockName| !delegations_of(name).is_empty();
         let Some(first) = self.locks.iter().find(is_delegated) else {
             return Ok(None);
         };
         if now >= self.deadline {
             return Err(UnresolvedDelegation);
         }
-        let delegations = self.locks.iter().flat_map(|it| table.delegations_of(it));
+        let delegations = self.locks.iter().flat_map(delegations_of);
         let requests = delegations.map(|claim| Effect::ResolveRequested { claim });
         Ok(Some(Wait {
             subject: Watched::Lock(first.clone()),

@@ -120,7 +120,7 @@ impl Planner<'_> {
             return Step::Reply(hide_delegations(reply));
         }
         let keys = KeyResolution {
-            resolution: Resolution::begin(self.now, self.leader.role(), delegated),
+            resolution: Resolution::begin(self.now, self.leader.role(), self.table, delegated),
             compares: compares.to_vec(),
             is_applied: *is_applied,
         };

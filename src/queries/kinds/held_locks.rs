@@ -85,7 +85,7 @@ pub struct HeldLocksView {
     pub locks: Vec<HeldLock>,
     /// The number of all locks that match, including those that are not listed.
     pub total: u64,
-    /// Whether the scan has ended before the last lock.
+    /// Whether the scan has ended before the last lock, or has missed local waiters.
     pub truncated: bool,
     /// Where the node continues its scan.
     pub next_part: Option<LockName>,
@@ -101,6 +101,8 @@ pub struct ListHeldLocks {
     after: Option<LockName>,
     /// Not including this one.
     parts_read: usize,
+    /// Whether the node has left delegations unresolved that may hide waiters.
+    is_incomplete: bool,
 }
 
 impl ListHeldLocks {
@@ -112,6 +114,7 @@ impl ListHeldLocks {
             limit,
             after: None,
             parts_read: 0,
+            is_incomplete: false,
         }
     }
 
@@ -164,7 +167,7 @@ impl ListHeldLocks {
         HeldLocksView {
             locks: first.filter_map(|(_, it)| it.row(table, age)).collect(),
             total: found.len() as u64,
-            truncated: is_last && next.is_some(),
+            truncated: is_last && next.is_some() || self.is_incomplete,
             next_part: next.filter(|_| !is_last),
         }
     }
@@ -179,7 +182,7 @@ convert_struct!(ListHeldLocks <=> v1::HeldLocksQuery {
     sort,
     is_descending: descending,
     limit;
-    unsent after, parts_read
+    unsent after, parts_read, is_incomplete
 });
 
 convert_struct!(HeldLocksView <=> v1::HeldLocks { locks, total, truncated; unsent next_part });
@@ -212,10 +215,12 @@ impl Query for ListHeldLocks {
         visible: &NameFilter,
         _count_max: usize,
     ) -> Vec<LockName> {
-        match self.sort == SortKey::Waiters && self.is_descending {
-            true => table.delegated_locks(visible, PAGE_MAX).0,
-            false => Vec::new(),
+        if self.sort != SortKey::Waiters || !self.is_descending {
+            return Vec::new();
         }
+        let (locks, is_incomplete) = table.delegated_locks(visible, PAGE_MAX);
+        self.is_incomplete = is_incomplete;
+        locks
     }
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {

@@ -194,13 +194,18 @@ fn decode_renewal(reply: v1::RenewalReply) -> Result<RenewalResponse, ConvertErr
 }
 
 fn decode_operation(reply: v1::OperationReply) -> Result<OperationResponse, ConvertError> {
+    let earns_delegation = !reply.delegation_unearned;
     // The session follows from the stream.
     let (seq, outcome) = convert::decode_operation_reply(SessionId(0), reply)?;
     let reply = match outcome {
         NodeAnswer::Decided(reply) => Some(reply),
         NodeAnswer::NotLeader => None,
     };
-    Ok(OperationResponse { seq, reply })
+    Ok(OperationResponse {
+        seq,
+        reply,
+        earns_delegation,
+    })
 }
 
 /// A malformed reply fails its request, not the stream. `decode` returns `None` for a reply of another kind.

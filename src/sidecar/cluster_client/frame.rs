@@ -331,6 +331,8 @@ pub struct OperationResponse {
     pub seq: Seq,
     /// The reply. `None` if the outcome is unknown and the operation must be sent again.
     pub reply: Option<SequencedReply>,
+    /// For a claim: whether the next claim on its lock should ask for the delegation.
+    pub earns_delegation: bool,
 }
 
 pub type QueryResponse = NodeResponse<AnyOutput>;

@@ -1,15 +1,14 @@
 //! Applies the cluster's replies and events to a lock at this sidecar.
 
 use super::local_lock::{Delegation, LocalLock, LocalLockState};
-use super::retention_policy::FIRST_BLOCK_TOKENS;
-use super::store::Delegations;
+use super::store::{Delegations, FIRST_BLOCK_TOKENS};
 use super::waiter_batch::WaiterBatch;
 use crate::ids::{ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::claim::ClaimSummary;
 use sidelock_table::delegation::lifecycle::TOKEN_BLOCK_MAX;
 use sidelock_table::id::TokenBlock;
-use sidelock_table::id::{Revision, Seq, Token};
+use sidelock_table::id::{Revision, Token};
 use sidelock_table::reply::Refusal;
 
 /// The consequence of a granted request.
@@ -17,10 +16,10 @@ use sidelock_table::reply::Refusal;
 pub enum GrantEffect {
     /// Nothing: there is no such request, or the lock is delegated now.
     None,
-    /// The lock is granted under this number, but not delegated. Its claims must go on by name.
-    HandOver(Seq),
+    /// The lock is granted, but not delegated. Its claims must go on by name.
+    HandOver,
     /// Nobody needs the grant any more.
-    Abandon(Seq),
+    Abandon,
 }
 
 impl Delegations {
@@ -47,9 +46,9 @@ impl Delegations {
         }
         if request.missing_in_snapshot {
             self.drop_request(id);
-            return GrantEffect::Abandon(request.seq);
+            return GrantEffect::Abandon;
         }
-        GrantEffect::HandOver(request.seq)
+        GrantEffect::HandOver
     }
 
     /// The cluster has queued the request for a lock.

@@ -133,11 +133,6 @@ impl LocalLocks {
         self.idle.first().copied()
     }
 
-    /// How many delegations are idle.
-    pub fn idle_count(&self) -> usize {
-        self.idle.len()
-    }
-
     fn forget_seq(&mut self, id: LocalLockId) {
         if let Some(seq) = self.get(id).and_then(LocalLock::seq) {
             self.by_seq.remove(&seq);

@@ -1,13 +1,14 @@
 //! Derives the next action from the present state of a lock: a grant, a request or a return.
 
 use super::local_lock::{LocalGrant, LocalLockState};
-use super::store::{Delegations, IDLE_DELEGATIONS_MAX, IDLE_TIMEOUT};
+use super::store::Delegations;
 use super::waiter_batch::BatchStatus;
 use crate::claims::lifecycle::LocalGrantFacts;
 use crate::ids::{ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::ClaimSummary;
+use sidelock_table::delegation::lifecycle::IDLE_TIMEOUT;
 use sidelock_table::id::{LockName, Seq, Token};
 
 /// An action for the lock manager.
@@ -99,9 +100,7 @@ impl Delegations {
             self.unsettled.remove(&lock);
         }
         let (idle_since, lock) = self.locks.longest_idle()?;
-        let is_over = idle_since + IDLE_TIMEOUT <= now
-            || self.locks.idle_count() > IDLE_DELEGATIONS_MAX
-            || self.locks.is_short_of_memory();
+        let is_over = idle_since + IDLE_TIMEOUT <= now || self.locks.is_short_of_memory();
         is_over.then_some(LockAction::Return { lock, ended: None })
     }
 
@@ -134,17 +133,14 @@ impl Delegations {
 
     fn next_batch_step(&mut self, now: Instant, id: LocalLockId) -> Option<LockAction> {
         let lock = self.locks.get_mut(id).filter(|it| it.waiter_count() > 1)?;
-        let released_at = self.retention_policy.last_release(lock.name());
+        let released_at = self.earned.last_release(lock.name());
         match lock.batch_mut()?.check(now, released_at) {
             BatchStatus::Open { timer } => {
                 self.batch_timers.extend(timer.map(|at| (at, id)));
-                return None;
+                None
             }
-            BatchStatus::Stalled => {}
-            // The policy pauses after such requests, so that responses are not delayed in vain again and again.
-            BatchStatus::ResponseDue => self.retention_policy.record_recall(lock.name(), 0, now),
+            BatchStatus::Over => Some(LockAction::HandOver(id)),
         }
-        Some(LockAction::HandOver(id))
     }
 
     fn next_delegated_step(
@@ -187,10 +183,7 @@ impl Delegations {
             }
             return self.next_new_waiter(id);
         }
-        let retains = !is_recalled
-            && !self.is_draining
-            && self.retention_policy.should_retain(lock.name(), now);
-        if !waits && retains {
+        if !waits && !is_recalled && !self.is_draining {
             self.locks.set_idle(id, Some(now));
             return None;
         }

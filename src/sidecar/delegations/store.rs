@@ -4,11 +4,10 @@
 //! change, one action at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use super::earned_locks::EarnedLocks;
 use super::local_lock::{ClusterRequest, EndReport, LocalHolder, LocalLock, LocalLockState};
 use super::local_locks::LocalLocks;
-use super::retention_policy::RetentionPolicy;
 use crate::ids::{ClaimKey, LocalLockId};
 use crate::service::ClaimRequest;
 use sidelock_mutants::{self as mutants, Mutant};
@@ -17,18 +16,18 @@ use sidelock_platform::memory_budget::MemoryBudget;
 use sidelock_table::apply::policy::WAITERS_MAX;
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::command::DelegationReturn;
+use sidelock_table::delegation::lifecycle::IDLE_TIMEOUT;
 use sidelock_table::id::{LockName, Seq};
 
-/// A delegation that nobody has used for this long goes back.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// With more idle delegations, the one that has been idle for longest goes back.
-pub const IDLE_DELEGATIONS_MAX: usize = 100_000;
+/// Size of the first block of tokens.
+pub const FIRST_BLOCK_TOKENS: u32 = 256;
 
 /// The locks that claims of this sidecar hold or wait for without being known to the cluster by name.
 #[derive(Debug)]
 pub struct Delegations {
     pub(super) locks: LocalLocks,
-    pub(super) retention_policy: RetentionPolicy,
+    pub(super) earned: EarnedLocks,
+    is_enabled: bool,
     /// Locks that have changed, each with the claim whose end has changed it.
     pub(super) unsettled: BTreeMap<LocalLockId, Option<ClaimKey>>,
     /// Delegated locks with waiting claims that could not be granted because the session was not safe.
@@ -71,7 +70,8 @@ impl Delegations {
     pub fn new(is_enabled: bool, memory: &MemoryBudget) -> Self {
         Self {
             locks: LocalLocks::new(memory),
-            retention_policy: RetentionPolicy::new(is_enabled, memory),
+            earned: EarnedLocks::new(memory),
+            is_enabled,
             unsettled: BTreeMap::new(),
             blocked: BTreeSet::new(),
             batch_timers: BTreeSet::new(),
@@ -119,7 +119,7 @@ impl Delegations {
             return false;
         };
         let is_plain = request.value.is_none() && request.min_hold.is_zero();
-        if !self.retention_policy.is_enabled() || !is_plain || request.is_durable {
+        if !self.is_enabled || !is_plain || request.is_durable {
             return false;
         }
         let existing = self.find(&wanted.name);
@@ -139,7 +139,6 @@ impl Delegations {
         if !wants_permits && !existing.is_none_or(can_join) {
             return false;
         }
-        let policy = &self.retention_policy;
         // Permits that claims wait for would be recalled at once, and each request would lengthen the search in `lock_for`.
         let is_queued = |lock: &LocalLock| matches!(lock.state, LocalLockState::Queued { .. });
         let is_exhausted = wants_permits
@@ -148,7 +147,7 @@ impl Delegations {
                 .find_all(&wanted.name)
                 .filter_map(|id| self.get(id))
                 .any(is_queued);
-        (policy.should_retain(&wanted.name, now) && !is_exhausted)
+        (self.earned.should_request(&wanted.name, now) && !is_exhausted)
             || match wanted.mode {
                 Mode::Semaphore { .. } => self.lock_for(wanted).is_some(),
                 Mode::Exclusive | Mode::Shared => existing.is_some(),
@@ -227,9 +226,15 @@ impl Delegations {
         self.unsettled.insert(id, Some(key));
     }
 
-    /// A claim on this lock has ended after it held. Locks that are used again soon are worth a delegation.
+    /// The leader has replied to a claim on this lock.
+    pub fn record_verdict(&mut self, now: Instant, name: &LockName, is_earned: bool) {
+        self.earned
+            .record_verdict(name, now, is_earned && self.is_enabled);
+    }
+
+    /// A claim on this lock has ended after it held.
     pub fn record_release(&mut self, now: Instant, name: &LockName) {
-        self.retention_policy.record_release(name, now);
+        self.earned.record_release(name, now);
     }
 
     /// Locks here that would keep a claim on the same lock from getting it at the cluster. Permits of a semaphore keep
@@ -253,13 +258,10 @@ impl Delegations {
     }
 
     /// Removes a lock whose claims go on at the cluster by name.
-    pub fn hand_over(&mut self, now: Instant, id: LocalLockId) -> Option<HandOver> {
-        let delegation_return = self.build_return(now, id);
+    pub fn hand_over(&mut self, id: LocalLockId) -> Option<HandOver> {
+        let delegation_return = self.build_return(id);
         let lock = self.locks.remove(id)?;
         let request = lock.request().cloned();
-        if request.is_some() && lock.is_recalled() {
-            self.retention_policy.record_recall(lock.name(), 0, now);
-        }
         Some(HandOver {
             reserved_by: lock.seq(),
             request: request.map(|request| {
@@ -273,14 +275,8 @@ impl Delegations {
     }
 
     /// The return of a delegation, without the claims that keep the lock. `None` if the lock is not delegated.
-    pub fn build_return(&mut self, now: Instant, id: LocalLockId) -> Option<DelegationReturn> {
-        let lock = self.locks.get_mut(id)?;
-        let name = lock.name().clone();
-        let delegation = lock.delegation_mut()?;
-        if delegation.is_recalled {
-            self.retention_policy
-                .record_recall(&name, delegation.local_grants, now);
-        }
+    pub fn build_return(&mut self, id: LocalLockId) -> Option<DelegationReturn> {
+        let delegation = self.locks.get_mut(id)?.delegation_mut()?;
         Some(DelegationReturn {
             grant_count: delegation.local_grants,
             ended: std::mem::take(&mut delegation.ended_claims).into(),
@@ -295,8 +291,7 @@ impl Delegations {
             return RequestAgain::Removed;
         };
         // Several waiters may differ in their priorities.
-        let separately =
-            lock.waiter_count() > 1 || !self.retention_policy.should_retain(lock.name(), now);
+        let separately = lock.waiter_count() > 1 || !self.earned.should_request(lock.name(), now);
         self.locks.reset(id);
         self.set_request_pending(id);
         match separately {
@@ -338,14 +333,6 @@ impl Delegations {
         };
         self.locks.set_requested(id, request.clone());
         Some(request)
-    }
-
-    /// Somebody outside of this sidecar reads the lock. It is not delegated for a while, so that the cluster sees what
-    /// happens to it.
-    pub fn record_external_read(&mut self, now: Instant, id: LocalLockId) {
-        if let Some(lock) = self.locks.get(id) {
-            self.retention_policy.record_external_read(lock.name(), now);
-        }
     }
 
     /// The sidecar stops: delegations are not retained any more. Returns those that nobody uses.

@@ -31,12 +31,9 @@ pub struct WaiterBatch {
 #[derive(Debug, Clone, Copy)]
 pub enum BatchStatus {
     /// The claims stay here. The caller sets this timer for the next check, unless an earlier one is still running.
-    Open {
-        timer: Option<Instant>,
-    },
-    /// The lock is no longer busy within this pod.
-    Stalled,
-    ResponseDue,
+    Open { timer: Option<Instant> },
+    /// The lock is no longer busy within this pod, or a response is due.
+    Over,
 }
 
 impl WaiterBatch {
@@ -66,14 +63,11 @@ impl WaiterBatch {
 
     /// `released_at` is when a claim of this sidecar last released the lock.
     pub fn check(&mut self, now: Instant, released_at: Option<Instant>) -> BatchStatus {
-        if self.respond_by.is_some_and(|at| at <= now) {
-            return BatchStatus::ResponseDue;
-        }
         let stalls_at = released_at.map_or(now, |at| at + self.stall_timeout);
-        if stalls_at <= now {
-            return BatchStatus::Stalled;
-        }
         let end = self.respond_by.map_or(stalls_at, |at| at.min(stalls_at));
+        if end <= now {
+            return BatchStatus::Over;
+        }
         let timer = self
             .timer
             .is_none_or(|at| at <= now || end < at)

@@ -35,11 +35,9 @@ impl LocalReads<'_> {
     /// An answer without a message, if the sidecar has an exclusive delegation for the lock. The view of a lock is not
     /// linearizable, because the cluster queues other waiters before their recall arrives here.
     pub fn read_from_delegation(&self, query: &AnyQuery) -> Option<ReadResult<AnyOutput>> {
-        let verify = query.get::<VerifyToken>();
-        let name = match query.get::<GetLock>() {
-            Some(get) if get.waits_after().is_none() => &get.name,
-            _ => &verify?.name,
-        };
+        let GetLock { name, .. } = query
+            .get::<GetLock>()
+            .filter(|it| it.waits_after().is_none())?;
         let lock = self.delegations.find(&self.name_prefix.strip(name))?;
         let delegation = lock.delegation()?;
         // Nothing but the response happens after this look at the deadline.
@@ -47,22 +45,9 @@ impl LocalReads<'_> {
         if !knows_all_claims(delegation) {
             return None;
         }
-        let value = match verify {
-            // An operator may have broken the lock, and no recall can arrive.
-            Some(_) if self.session.is_quorum_lost(self.now) => return None,
-            Some(VerifyToken { token, .. }) => {
-                // The cluster knows more about tokens that nobody holds.
-                let is_held = lock.holders.iter().any(|holder| holder.token == *token);
-                AnyOutput::new::<VerifyToken>(TokenStatus {
-                    is_current: is_held.then_some(true)?,
-                    is_held,
-                    newest_token: delegation.latest_tokens.any,
-                })
-            }
-            None => AnyOutput::new::<GetLock>(self.delegated_lock_view(name, lock, delegation)),
-        };
+        let value = AnyOutput::new::<GetLock>(self.delegated_lock_view(name, lock, delegation));
         Some(ReadResult {
-            linearizable: verify.is_some(),
+            linearizable: false,
             ..ReadResult::current(value)
         })
     }
@@ -144,6 +129,7 @@ impl LocalReads<'_> {
             metadata: claim.request.metadata.clone(),
             value: None,
             break_requested: false,
+            is_delegated: false,
         }
     }
 
@@ -186,6 +172,7 @@ impl LocalReads<'_> {
 
 /// Whether nobody outside of this sidecar holds the lock, or is known to wait for it.
 fn knows_all_claims(delegation: &Delegation) -> bool {
-    let is_recalled = delegation.is_recalled && !mutants::is_active(Mutant::StaleReadLinearizable);
-    delegation.mode == Mode::Exclusive && !is_recalled && delegation.first_token.is_none()
+    delegation.mode == Mode::Exclusive
+        && !delegation.is_recalled
+        && delegation.first_token.is_none()
 }

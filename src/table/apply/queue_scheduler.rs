@@ -48,6 +48,11 @@ impl Table {
         }
     }
 
+    /// Whether a new claim of the lowest priority would get this lock at once.
+    pub fn is_grantable_now(&self, request: &LockRequest) -> bool {
+        self.is_grantable_at(request, self.next_position(0))
+    }
+
     /// Whether a claim at this position could hold this lock now.
     pub(crate) fn is_grantable_at(&self, request: &LockRequest, position: QueuePosition) -> bool {
         let Some(lock) = self.locks.get(&request.name) else {

@@ -1,3 +1,4 @@
+pub(crate) mod delegated_names;
 pub(crate) mod dirty_keys;
 pub mod holders;
 pub(crate) mod lock_map;

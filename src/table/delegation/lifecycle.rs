@@ -5,11 +5,13 @@
 //! claim, so a claim that uses the lock waits for nothing. When such an owner requests more, its sidecar first returns
 //! the delegation together with the claims that still hold, and the table then knows all of them.
 
+use std::time::Duration;
+
 use crate::claim::{ClaimInfo, ClaimSummary, LockRequest, Mode};
 use crate::collections::holders::RecallState;
 use crate::collections::lock_queue::QueuePosition;
 use crate::effect::Effect;
-use crate::id::{ClaimRef, LockName, RenewalNumber, Seq, SessionId, TokenBlock};
+use crate::id::{ClaimRef, LockName, RenewalNumber, Revision, Seq, SessionId, TokenBlock};
 use crate::reply::{DelegationGrant, Grant, OperationReply};
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, Recall, WaitReason};
@@ -17,6 +19,9 @@ use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
 use crate::state::lock_table::{ClaimStage, OwnerClaim, StoredKey, Table};
 use sidelock_mutants::{self as mutants, Mutant};
 
+/// A delegation that nobody has used for this long goes back, and must be earned again. For a lock that rests longer, it would
+/// save one commit in this time, and would block the lock if its pod died.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub const TOKEN_BLOCK_MAX: u32 = 1 << 16;
 /// A recall is repeated with the reply to each renewal. If a sidecar has not acknowledged any of them after this many
 /// renewals, its further renewals are refused. Otherwise a sidecar that receives no replies could keep locks that
@@ -57,6 +62,13 @@ impl Table {
             .filter(|holder| holder.recall_state != RecallState::NotDelegated)
             .map(|holder| holder.claim)
             .collect()
+    }
+
+    /// The delegations of a lock that were granted at this revision or before.
+    pub fn delegations_up_to(&self, name: &LockName, revision: Revision) -> Vec<ClaimRef> {
+        let mut delegations = self.delegations_of(name);
+        delegations.retain(|it| matches!(self.claims[it].stage, ClaimStage::Holding { granted_at, .. } if granted_at <= revision));
+        delegations
     }
 
     pub(crate) fn wait_reason(&self, claim_ref: ClaimRef) -> WaitReason {
@@ -127,7 +139,9 @@ impl Table {
         }
         let before = self.delegation_states.insert(claim_ref, delegation_state);
         let was_granted = matches!(before, Some(DelegationState::Granted { .. }));
-        self.delegation_count += usize::from(state != RecallState::NotDelegated && !was_granted);
+        if state != RecallState::NotDelegated && !was_granted {
+            self.delegated_names.add(&self.claims[&claim_ref].locks);
+        }
         self.dirty_keys
             .record_put(StoredKey::Delegation(claim_ref), before.is_none());
     }
@@ -137,8 +151,9 @@ impl Table {
         claim_ref: ClaimRef,
     ) -> Option<DelegationState> {
         let delegation_state = self.delegation_states.remove(&claim_ref)?;
-        self.delegation_count -=
-            usize::from(matches!(delegation_state, DelegationState::Granted { .. }));
+        if matches!(delegation_state, DelegationState::Granted { .. }) {
+            self.delegated_names.remove(&self.claims[&claim_ref].locks);
+        }
         self.recalled_delegations.remove(&claim_ref);
         self.dirty_keys
             .record_removal(StoredKey::Delegation(claim_ref));
@@ -146,7 +161,7 @@ impl Table {
     }
 
     /// A lock with a lock-delay is never delegated: the table would not learn of the death of a local holder.
-    fn can_be_delegated(&self, name: &LockName) -> bool {
+    pub fn can_be_delegated(&self, name: &LockName) -> bool {
         let has_delay =
             self.lock_delay_of(name) > 0 && !mutants::is_active(Mutant::LockWithDelayDelegated);
         !has_delay && !self.forbids_delegation(name)

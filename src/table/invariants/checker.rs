@@ -13,6 +13,7 @@ use super::usage::{claim_counts_agree_with_claims, usage_agrees_with_objects};
 use super::waits::{EarlierClaims, no_deadlock_remains, no_waiter_could_be_granted};
 use crate::apply::session::REPLIES_MAX;
 use crate::claim::Mode;
+use crate::collections::delegated_names::DelegatedNames;
 use crate::collections::holders::{Holder, Holders, RecallState};
 use crate::collections::lock_queue::Link;
 use crate::collections::lock_queue::QueuePosition;
@@ -240,15 +241,20 @@ fn totals_agree_with_claims(table: &Table) -> Result<(), String> {
             format!("{name} is {lock:?}, expected {holders:?}, {queue:?} and {limits:?}")
         })?;
     }
-    let delegations = table.delegation_states.values();
-    let delegations = delegations
-        .filter(|delegation_state| matches!(delegation_state, DelegationState::Granted { .. }));
-    let expected_counts = (waiting_claims, delegations.count());
+    let mut delegated = DelegatedNames::default();
+    for (_, claim) in table
+        .claims
+        .iter()
+        .filter(|(it, _)| table.is_delegated(**it))
+    {
+        delegated.add(&claim.locks);
+    }
+    let expected_counts = (waiting_claims, delegated);
     ensure(
-        (&table.waiting_claims, table.delegation_count) == (&expected_counts.0, expected_counts.1),
+        (&table.waiting_claims, &table.delegated_names) == (&expected_counts.0, &expected_counts.1),
         || {
             format!(
-                "expected the waiting claims and the number of delegations {expected_counts:?}, found {:?}",
+                "expected the waiting claims and the delegations {expected_counts:?}, found {:?}",
                 table.waiting_claims
             )
         },

@@ -391,7 +391,7 @@ const CORRUPTIONS: &[Corruption] = &[
     ("totals_agree_with_claims", |t| {
         t.waiting_claims.pop_first();
     }),
-    ("totals_agree_with_claims", |t| t.delegation_count = 1),
+    ("totals_agree_with_claims", |t| t.delegated_names.add(&[])),
     ("session_keys_are_indexed", |t| t.sessions_by_key.clear()),
     ("leases_agree_with_claims", |t| {
         insert_claim(

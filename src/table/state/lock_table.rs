@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::deferred_queues::{DeferredQueue, DeferredQueues};
 use super::history_rings::{ChunkKey, HistoryRings};
 use crate::claim::{ClaimInfo, EndCause, LockRequest, Mode, WaitEdge};
+use crate::collections::delegated_names::DelegatedNames;
 use crate::collections::dirty_keys::DirtyKeys;
 use crate::collections::holders::Holders;
 use crate::collections::lock_map::LockMap;
@@ -94,8 +95,8 @@ pub struct Table {
     pub(crate) order_index: OrderIndex,
     /// Derived from `claims`.
     pub(crate) waiting_claims: BTreeSet<ClaimRef>,
-    /// How many claims are delegations. Derived from `delegation_states`.
-    pub(crate) delegation_count: usize,
+    /// Derived from `delegation_states`.
+    pub(crate) delegated_names: DelegatedNames,
     pub(crate) deferred_queues: DeferredQueues,
     /// One for each live durable claim.
     pub(crate) leases: Leases,
@@ -533,7 +534,7 @@ impl PartialEq for Table {
             order_edges_by_team,
             order_index,
             waiting_claims,
-            delegation_count,
+            delegated_names,
             deferred_queues,
             leases,
             ended_ids,
@@ -581,7 +582,7 @@ impl PartialEq for Table {
             && *deadlock_records == other.deadlock_records
             && *lock_order == other.lock_order
             && *waiting_claims == other.waiting_claims
-            && *delegation_count == other.delegation_count
+            && *delegated_names == other.delegated_names
             && *deferred_queues == other.deferred_queues
             && *leases == other.leases
             && *ended_ids == other.ended_ids
@@ -690,7 +691,7 @@ impl Table {
             free_locks: self.free_locks.len(),
             claims: self.claims.len(),
             sessions: self.sessions.len(),
-            delegations: self.delegation_count,
+            delegations: self.delegated_names.delegation_count(),
         }
     }
 

@@ -518,7 +518,7 @@ impl Table {
             match (holds, delegation_state) {
                 (Some(ClaimStage::Waiting { .. }), DelegationState::Requested { .. }) => {}
                 (Some(ClaimStage::Holding { .. }), DelegationState::Granted { recall, .. }) => {
-                    self.delegation_count += 1;
+                    self.delegated_names.add(&self.claims[name].locks);
                     if *recall != Recall::None {
                         self.recalled_delegations.insert(*name);
                     }

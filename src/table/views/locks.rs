@@ -8,7 +8,6 @@ use std::time::Duration;
 use super::name_filter::NameFilter;
 use crate::claim::{ClaimInfo, Mode};
 use crate::id::{ClaimRef, LockName, Revision, Token};
-use crate::state::delegation_state::DelegationState;
 use crate::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord, Lock, Table};
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -89,6 +88,8 @@ pub struct HolderView {
     pub value: Option<Arc<str>>,
     /// Whether an operator has requested the release of the claim.
     pub break_requested: bool,
+    /// Whether this is the claim that got a delegation. It may have ended since.
+    pub is_delegated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -352,22 +353,16 @@ impl Table {
         (delegated, None)
     }
 
-    /// Up to `count_max` delegated locks, and whether there may be more. A shared lock appears once for each delegation.
+    /// Up to `count_max` delegated locks, and whether there are more. A shared lock appears once for each delegation.
     pub fn delegated_locks(&self, visible: &NameFilter, count_max: usize) -> (Vec<LockName>, bool) {
         if mutants::is_active(Mutant::GraphMissesLocalWaiters) {
             return (Vec::new(), false);
         }
-        let mut delegated = Vec::new();
-        for (read, (claim, state)) in self.delegation_states.iter().enumerate() {
-            if delegated.len() >= count_max || read >= SCAN_MAX {
-                return (delegated, true);
-            }
-            if matches!(state, DelegationState::Granted { .. }) {
-                let names = self.claims[claim].locks.iter().map(|lock| &lock.name);
-                delegated.extend(names.filter(|name| visible.contains(name)).cloned());
-            }
-        }
-        (delegated, false)
+        let mut names = visible
+            .prefixes()
+            .flat_map(|it| self.delegated_names.under(it));
+        let found = names.by_ref().take(count_max).cloned().collect();
+        (found, names.next().is_some())
     }
 
     /// Records of one lock, newest first. The second value is the cursor for the next call, or `None` after the last
@@ -472,6 +467,7 @@ impl Table {
             metadata: claim.extras.metadata.clone(),
             value: claim.extras.value.clone(),
             break_requested: *break_requested,
+            is_delegated: self.is_delegated(claim_ref),
         })
     }
 

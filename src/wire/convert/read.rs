@@ -69,6 +69,7 @@ impl From<&HolderView> for v1::Holder {
             metadata: view.metadata.clone(),
             value: view.value.encode(),
             break_requested: view.break_requested,
+            is_delegated: view.is_delegated,
         }
     }
 }
@@ -88,6 +89,7 @@ impl TryFrom<v1::Holder> for HolderView {
             metadata: holder.metadata,
             value: holder.value.map(Into::into),
             break_requested: holder.break_requested,
+            is_delegated: holder.is_delegated,
         })
     }
 }

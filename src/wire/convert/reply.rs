@@ -83,6 +83,7 @@ pub fn encode_operation_reply(seq: Seq, reply: &SequencedReply) -> v1::Operation
     v1::OperationReply {
         seq: seq.0,
         outcome: Some(outcome),
+        delegation_unearned: false,
     }
 }
 
@@ -126,6 +127,7 @@ pub fn encode_applied_reply(seq: Seq, reply: &OperationReply) -> v1::OperationRe
     v1::OperationReply {
         seq: seq.0,
         outcome: Some(outcome),
+        delegation_unearned: false,
     }
 }
 
@@ -134,6 +136,7 @@ pub fn operation_not_leader(seq: Seq) -> v1::OperationReply {
     v1::OperationReply {
         seq: seq.0,
         outcome: Some(v1::operation_reply::Outcome::NotLeader(true)),
+        delegation_unearned: false,
     }
 }
 

@@ -148,3 +148,55 @@ async fn sorting_by_waiters_counts_those_within_a_sidecar() {
         assert_eq!(page["items"][0]["name"], lock, "{page}");
     }
 }
+
+/// The sidecar asks for the delegation again at once, so a read must not wait until the lock has none.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_lock_can_be_read_and_is_delegated_again() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let local_grants = tokio::sync::Notify::new();
+    let work = async |worker: u32| {
+        for job in 0.. {
+            let id = format!("job-{worker}-{job}");
+            let claim = put(&served, &id, json!({"lock": "busy", "wait_ms": 60_000})).await;
+            if claim.json()["local"] == true {
+                local_grants.notify_waiters();
+            }
+            delete(&served, &id).await;
+        }
+    };
+    let read = async {
+        for path in [
+            "locks/busy",
+            "locks/busy/why",
+            "locks",
+            "held-locks",
+            "waits",
+        ]
+        .repeat(3)
+        {
+            local_grants.notified().await;
+            let path = format!("/v1/{path}");
+            assert_eq!(current(|| get(served.addr, &path)).await.status, 200);
+        }
+    };
+    tokio::select! {
+        _ = futures::future::join(work(0), work(1)) => unreachable!(),
+        done = tokio::time::timeout(std::time::Duration::from_secs(60), read) => done.unwrap(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cached_list_marks_a_delegation_and_leaves_it_in_place() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    take_locally(&served, &json!({"lock": "a", "ttl_ms": 600_000})).await;
+    for at in [served.addr, cluster.core.place(1).http] {
+        let page = get(at, "/v1/locks?consistency=cached").await.json();
+        assert_eq!(page["items"][0]["holders"][0]["delegated"], true, "{page}");
+    }
+    assert_eq!(
+        list(served.addr, "limit=1").await[0]["holders"][0]["delegated"],
+        false
+    );
+}

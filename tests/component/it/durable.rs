@@ -432,7 +432,7 @@ async fn a_minimum_hold_counts_from_the_grant() {
 async fn a_delegated_lock_is_recalled_for_a_durable_claim() {
     let Setup { one, two, .. } = &Setup::start().await;
     for (served, lock) in [(one, "mine"), (two, "theirs")] {
-        for id in ["first", "second"] {
+        for id in ["first", "second", "third"] {
             let id = format!("{id}-{lock}");
             take(served, &id, &json!({ "lock": lock })).await;
             delete(served, &id).await;

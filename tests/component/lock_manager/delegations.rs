@@ -5,6 +5,7 @@ use sidelock_queries::ListedQuery;
 use sidelock_queries::locks::GetLock;
 use sidelock_queries::token::VerifyToken;
 use sidelock_sidecar::cluster_client::codec;
+use sidelock_sidecar::cluster_client::frame::{IncomingFrame, OperationResponse};
 use sidelock_sidecar::lock_manager::state::{CallerResponse, Completion, LockManagerConfig};
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimState, Consistency, ReleaseAnswer, Unavailable,
@@ -13,7 +14,10 @@ use sidelock_table::Effect;
 use sidelock_table::claim::Mode;
 use sidelock_table::command::Operation;
 use sidelock_table::id::{ClaimRef, LockName, OwnerId, Revision, Seq, SessionId, TokenBlock};
-use sidelock_table::reply::{DelegationGrant, Grant, OperationReply, PreviousState};
+use sidelock_table::reply::{
+    DelegationGrant, Grant, OperationReply, PreviousState, SequencedReply,
+};
+use sidelock_table::views::session_snapshot::DelegationSnapshot;
 use sidelock_wire::FRAME_BYTES_MAX;
 
 use crate::test_bench::{
@@ -554,26 +558,28 @@ fn only_the_cluster_can_say_that_nobody_waits_for_a_delegated_lock() {
 }
 
 #[test]
-fn without_a_quorum_a_delegation_confirms_no_token() {
+fn a_delegation_confirms_no_token() {
     let (mut bench, _) = with_delegation();
     let token = bench.renew("first").unwrap().tokens[0];
+    let verify = |bench: &mut Bench| {
+        let name = LockName::parse("a").unwrap();
+        let query = VerifyToken { name, token }.erase();
+        bench.step(|manager, now| manager.read(now, query, Consistency::Linearizable))
+    };
+    assert!(matches!(verify(&mut bench), Completion::Pending(_)));
     bench.disconnect();
-    bench.pass(sidelock_testkit::sidecar::test_bench::NO_QUORUM_AFTER);
+    bench.pass(NO_QUORUM_AFTER);
     assert!(bench.view("first").safe_for.is_some());
-    let name = LockName::parse("a").unwrap();
-    let query = VerifyToken { name, token }.erase();
-    let read = bench.step(|manager, now| manager.read(now, query, Consistency::Linearizable));
-    assert!(matches!(read, Completion::Ready(Err(_))));
+    assert!(matches!(verify(&mut bench), Completion::Ready(Err(_))));
 }
 
 #[test]
 fn a_recalled_lock_is_not_read_locally() {
     let (mut bench, seq) = with_delegation();
-    let token = bench.renew("first").unwrap().tokens[0];
     let read = |bench: &mut Bench| {
         let name = LockName::parse("a").expect("a name");
-        let request = VerifyToken { name, token }.erase();
-        bench.step(|manager, now| manager.read(now, request, Consistency::Linearizable))
+        let request = GetLock::now(name).erase();
+        bench.step(|manager, now| manager.read(now, request, Consistency::Cached))
     };
     assert!(matches!(read(&mut bench), Completion::Ready(Ok(_))));
     bench.event(Effect::Recalled {
@@ -590,12 +596,7 @@ fn a_recalled_lock_is_not_read_locally() {
 
 #[test]
 fn readers_of_a_lock_that_is_no_longer_delegated_send_separate_claims() {
-    let (mut bench, seq) = with_second_request();
-    recall(&mut bench, seq);
-    delegate(&mut bench, 10);
-    bench.release("first");
-    bench.claim_later("second", waiting("a", 60_000));
-    let seq = delegate(&mut bench, 200);
+    let (mut bench, seq) = with_delegation();
     let shared = || {
         let mut request = waiting("a", 60_000);
         request.locks[0].mode = Mode::Shared;
@@ -603,7 +604,6 @@ fn readers_of_a_lock_that_is_no_longer_delegated_send_separate_claims() {
     };
     bench.claim_later("one", shared());
     bench.claim_later("two", shared());
-    // After two recalls before the second use, the sidecar requests no more delegations of this lock.
     let before = sent_count(&mut bench);
     recall(&mut bench, seq);
     sent_count(&mut bench);
@@ -616,7 +616,21 @@ fn readers_of_a_lock_that_is_no_longer_delegated_send_separate_claims() {
     });
     let expected = ["one", "two"].map(|name| (name.to_owned(), Mode::Shared));
     assert_eq!(acquired.collect::<Vec<_>>(), expected);
-    // A later reader does not wait locally either.
+    // Once the leader says that the delegation is not earned, a later reader does not wait locally either.
+    let queued = OperationReply::Queued {
+        revision: Revision(bench.revision + 1),
+        ahead: 1,
+        blocked_by: None,
+    };
+    let response = OperationResponse {
+        seq: bench.operations[before].0,
+        reply: Some(SequencedReply::Applied(queued)),
+        earns_delegation: false,
+    };
+    bench.receive(IncomingFrame {
+        operation_responses: vec![response],
+        ..IncomingFrame::default()
+    });
     bench.claim_later("three", shared());
     sent_count(&mut bench);
     assert!(
@@ -657,4 +671,56 @@ fn all_waiters_are_sent_before_the_return_of_a_delegation_without_tokens() {
         ),
         "{sent:?}"
     );
+}
+
+#[test]
+fn a_delegation_that_rests_for_two_seconds_goes_back_and_must_be_earned_again() {
+    let (mut bench, _) = with_delegation();
+    bench.pass_renewed(3_000);
+    let before = sent_count(&mut bench);
+    bench.release("first");
+    bench.pass_renewed(1_999);
+    assert_eq!(sent_count(&mut bench), before);
+    bench.pass(1);
+    bench.claim_later("next", request("a"));
+    bench.send();
+    assert!(matches!(
+        bench.operations[before..],
+        [
+            (_, Operation::ReturnDelegation(_)),
+            (_, Operation::Acquire(_))
+        ]
+    ));
+}
+
+#[test]
+fn a_claim_that_is_listed_as_a_delegation_after_a_reconnect_returns_it() {
+    let (mut bench, seq) = with_second_request();
+    // The claim takes the request over, because a claim with a value needs the cluster's queue.
+    let value = Some("v".into());
+    bench.claim_later(
+        "other",
+        ClaimRequest {
+            value,
+            ..waiting("a", 60_000)
+        },
+    );
+    bench.send();
+    bench.disconnect();
+    bench.connect();
+    bench.send();
+    let mut snapshot = bench.snapshot(&[(seq.0, &[10])], seq);
+    let block = TokenBlock::new(11, 256).unwrap();
+    snapshot.claims[0].delegation = Some(DelegationSnapshot {
+        block,
+        recalled: false,
+        usage_requested: false,
+    });
+    bench.receive(IncomingFrame {
+        session_snapshot: Some(snapshot),
+        ..IncomingFrame::default()
+    });
+    bench.acknowledge();
+    assert_eq!(bench.state("first").0, ClaimState::Granted);
+    assert!(bench.operations.iter().any(|(_, it)| matches!(it, Operation::ReturnDelegation(it) if it.delegation == seq && it.retained.len() == 1)));
 }

@@ -489,6 +489,7 @@ fn without_a_cluster_a_cached_read_shows_own_and_other_holders() {
 
 fn other_holder() -> HolderView {
     HolderView {
+        is_delegated: false,
         claim: ClaimRef {
             session: SessionId(999),
             seq: Seq(1),

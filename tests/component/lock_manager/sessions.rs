@@ -348,7 +348,11 @@ fn an_operation_with_an_unknown_outcome_is_sent_again() {
     bench.claim_later("c", request("a"));
     let (seq, _) = bench.last_acquire();
     bench.operations.clear();
-    let replies = vec![OperationResponse { seq, reply: None }];
+    let replies = vec![OperationResponse {
+        seq,
+        reply: None,
+        earns_delegation: false,
+    }];
     bench.receive(IncomingFrame {
         operation_responses: replies,
         ..IncomingFrame::default()
@@ -469,7 +473,11 @@ fn a_release_succeeds_if_the_session_is_lost() {
     };
     let reply = Some(SequencedReply::UnknownSession);
     bench.receive(IncomingFrame {
-        operation_responses: vec![OperationResponse { seq, reply }],
+        operation_responses: vec![OperationResponse {
+            seq,
+            reply,
+            earns_delegation: false,
+        }],
         ..IncomingFrame::default()
     });
     assert!(matches!(

@@ -553,7 +553,7 @@ fn a_page_ends_where_the_search_for_its_delegations_has_ended() {
 #[test]
 fn a_search_for_delegations_skips_hidden_locks_and_reports_its_limit() {
     let (mut test, pods) = TestTable::with_sessions(1);
-    for lock in ["other/a", "own/a", "own/b"] {
+    for lock in ["other/a", "own/b", "own/a", "third/a"] {
         delegate(&mut test, pods[0], lock, X);
     }
     let own = NameFilter::new(["own/"]);

@@ -418,6 +418,7 @@ fn holder() -> impl Strategy<Value = HolderView> {
     )
         .prop_map(
             |(summary, mode, token, metadata, value, break_requested)| HolderView {
+                is_delegated: value.is_none(),
                 claim: summary.claim,
                 info: summary.info,
                 identity: summary.identity,

@@ -107,6 +107,15 @@ impl Cluster {
         self.commit();
     }
 
+    /// Takes and releases a lock twice, so that the next claim earns its delegation.
+    fn use_twice(&mut self, lock: &str) {
+        for _ in 0..2 {
+            let claim = self.acquire(lock);
+            self.release(claim, false);
+            self.commit();
+        }
+    }
+
     fn release(&mut self, claim: Seq, is_async: bool) {
         let release = Release {
             claim,
@@ -175,6 +184,8 @@ fn an_asynchronous_release_gets_its_own_entry_after_a_flush_or_a_short_time() {
 fn no_lock_is_delegated_while_a_list_covers_it() {
     for (version, pauses_queued) in [(NEWEST, true), (4, false)] {
         let (mut cluster, listed) = (Cluster::of_version(version), NameFilter::new(["shop/"]));
+        let locks = ["shop/queued", "shop/new", "bank/new", "shop/later"];
+        locks.iter().for_each(|it| cluster.use_twice(it));
         let holder = cluster.acquire("shop/queued");
         cluster.delegate("shop/queued");
         // Of two lists, one still runs.
@@ -186,10 +197,28 @@ fn no_lock_is_delegated_while_a_list_covers_it() {
         cluster.delegate("bank/new");
         cluster.leader.delegation_pauses().end(&listed);
         cluster.delegate("shop/later");
-        let locks = ["shop/queued", "shop/new", "bank/new", "shop/later"];
         assert_eq!(
             locks.map(|it| cluster.is_delegated(it)),
             [!pauses_queued, false, true, true]
+        );
+    }
+}
+
+/// A sidecar before 0.6.0 asks at its second use, whatever the leader has replied.
+#[test]
+fn only_the_third_claim_in_a_row_gets_a_delegation_at_every_table_version() {
+    for version in 0..=NEWEST {
+        let mut cluster = Cluster::of_version(version);
+        cluster.use_twice("rested");
+        cluster.now = cluster.now + Duration::from_secs(2);
+        cluster.use_twice("third");
+        let once = cluster.acquire("second");
+        cluster.release(once, false);
+        let locks = ["second", "third", "rested"];
+        locks.iter().for_each(|it| cluster.delegate(it));
+        assert_eq!(
+            locks.map(|it| cluster.is_delegated(it)),
+            [false, true, false]
         );
     }
 }

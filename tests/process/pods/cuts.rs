@@ -344,7 +344,7 @@ async fn without_a_quorum_locks_can_be_read_but_not_granted() {
 #[ignore = "slow: needs root and ip netns"]
 async fn a_sidecar_that_was_paused_past_its_deadline_reports_no_claim_as_granted() {
     let setup = setup().await;
-    for id in ["one", "two"] {
+    for id in ["one", "two", "three"] {
         setup.pod.take(id, "delegated").await;
         setup.pod.release(id).await;
     }

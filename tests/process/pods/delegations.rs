@@ -8,8 +8,8 @@ async fn setup() -> (TestCluster, Pod, Pod) {
     let cluster = TestCluster::of(1).start().await;
     let pod = cluster.pod().flags(&["--session-ttl", "5s"]).start().await;
     let other = cluster.pod().start().await;
-    // After its second use, the lock is delegated to this sidecar.
-    for id in ["one", "two"] {
+    // After its third use, the lock is delegated to this sidecar.
+    for id in ["one", "two", "three"] {
         pod.take(id, "delegated").await;
         pod.release(id).await;
     }

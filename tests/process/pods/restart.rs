@@ -92,8 +92,8 @@ async fn all_claims_of_a_full_memory_budget_survive_kill_9() {
 async fn all_claims_survive_kill_9() {
     let mut setup = setup().await;
     let plain = setup.pod.take("plain", "a").await;
-    // After its second use, the lock is delegated: the third claim is granted locally.
-    for id in ["one", "two"] {
+    // After its third use, the lock is delegated: the next claim is granted locally.
+    for id in ["one", "two", "three"] {
         setup.pod.take(id, "delegated").await;
         setup.pod.release(id).await;
     }

@@ -143,8 +143,8 @@ impl Scene {
             redis(&self.redis, &["SET", "key", "v", "NX", "PX", "3600000"]).await,
             "+OK"
         );
-        // After its second use, a lock is delegated to its sidecar.
-        for lock in ["delegated", "delegated", "idle", "idle", "idle"] {
+        // After its third use, a lock is delegated to its sidecar.
+        for lock in ["delegated", "idle"].repeat(3) {
             let id = fresh_id();
             self.pod.take(&id, lock).await;
             self.pod.release(&id).await;

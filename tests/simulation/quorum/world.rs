@@ -361,7 +361,7 @@ impl World {
         self.policy_check = check;
     }
 
-    /// A sidecar verifies the token of a delegated lock by itself, which rests on its clock. So do the safe times in the model.
+    /// The safe times in the model rest on the clocks of the sidecars.
     pub fn check_answers(&mut self) {
         for answer in self.answers.iter().filter(|_| self.clocks_in_bounds) {
             answer

@@ -72,6 +72,13 @@ impl World {
         self.next_claim += 1;
         let id = ClaimId::parse(&format!("c{}", self.next_claim)).expect("an id");
         let mut request = random_claim(&mut self.rng);
+        // Runs of equal claims earn and use delegations.
+        if let Some(usual) = &self.pods[pod].last_locks
+            && self.rng.random_ratio(3, 4)
+        {
+            request.locks.clone_from(usual);
+        }
+        self.pods[pod].last_locks = Some(request.locks[..1].to_vec());
         if self.has_short_leases {
             request.ttl = Duration::from_millis(self.rng.random_range(500..100_000));
             if self.rng.random_range(0..4) == 0 {

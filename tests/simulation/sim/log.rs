@@ -1,6 +1,7 @@
 //! Stands in for Raft: commits the entries of the real leader after a delay, and applies them to one table. Checks that no
 //! session expires earlier than its TTL after its last renewal.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::Rng;
@@ -8,9 +9,11 @@ use sidelock_leader::proposals::next_entry::{Proposals, distribute_replies};
 use sidelock_leader::proposals::proposal_queue::EntryContents;
 use sidelock_leader::{NextEntry, Role};
 use sidelock_platform::clock::Instant;
+use sidelock_sidecar::delegations::store::FIRST_BLOCK_TOKENS;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::{Command, Operation};
 use sidelock_table::effect::Effect;
+use sidelock_table::id::ClaimRef;
 use sidelock_table::invariants::checker;
 use sidelock_table::reply::Reply;
 use sidelock_table::team::TeamClaimId;
@@ -27,6 +30,10 @@ pub struct Log {
     pub commit_ms: Option<u64>,
     /// The checks after each entry are quadratic in the length of a queue.
     pub skips_checks: bool,
+    /// As a leader before 0.6.0, which delegates a lock to every sidecar that asks. Recalls are then much more frequent.
+    pub delegates_freely: bool,
+    /// Of the entry whose replies are being sent.
+    pub earned: BTreeSet<ClaimRef>,
     pub counts: LogCounts,
     index: u64,
     proposed: Option<ProposedEntry>,
@@ -45,6 +52,20 @@ struct ProposedEntry {
     contents: EntryContents<Receiver>,
     proposed_at: Instant,
     commits_at: u64,
+}
+
+fn allow_all_delegations(entry: &mut EntryContents<Receiver>) {
+    for command in &mut entry.commands {
+        if let Command::Operate(it) = command {
+            entry.earned.insert(ClaimRef {
+                session: it.session,
+                seq: it.seq,
+            });
+            if let Operation::Delegate { block_size, .. } = &mut it.operation {
+                *block_size = FIRST_BLOCK_TOKENS;
+            }
+        }
+    }
 }
 
 impl World {
@@ -83,7 +104,10 @@ impl World {
             .next_entry(now, table, &mut log.proposals, no_watchers)
         {
             NextEntry::Wait(until) => log.next_wake = until,
-            NextEntry::Propose(contents) => {
+            NextEntry::Propose(mut contents) => {
+                if log.delegates_freely {
+                    allow_all_delegations(&mut contents);
+                }
                 let delay = log
                     .commit_ms
                     .unwrap_or_else(|| match self.rng.random_range(0..20) {
@@ -107,6 +131,7 @@ impl World {
         };
         let replies = self.apply_entry(&entry.contents.commands);
         self.leader.on_committed(at(self.now), entry.proposed_at);
+        self.log.earned = entry.contents.earned;
         distribute_replies(entry.contents.receivers, replies, |receiver, reply| {
             self.send_reply(receiver, reply, entry.proposed_at)
         });

@@ -5,6 +5,7 @@
 mod apps;
 use sidelock_testkit::sidecar::belief;
 mod checks;
+mod delegations;
 mod durable_apps;
 mod hot_locks;
 #[path = "../model/listings.rs"]
@@ -49,6 +50,7 @@ fn run_all_kinds(seed: u64) -> World {
 }
 
 fn run_world(mut world: World) -> World {
+    world.log.delegates_freely = world.rng.random_ratio(2, 3);
     for pod in 0..PODS {
         world.connect(pod);
     }

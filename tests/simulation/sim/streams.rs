@@ -13,7 +13,7 @@ use sidelock_leader::requests::wait::{Wait, WaitEnd, Watched};
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::{Command, OpenSession, Renewal, SequencedOperation};
 use sidelock_table::effect::Effect;
-use sidelock_table::id::{LockName, Seq, SessionId};
+use sidelock_table::id::{ClaimRef, LockName, SessionId};
 use sidelock_table::reply::Reply;
 use sidelock_table::team::Team;
 use sidelock_wire::{convert, v1};
@@ -50,7 +50,7 @@ pub struct Receiver {
 enum Request {
     Open,
     Renewal(Renewal),
-    Operation(Seq),
+    Operation(ClaimRef),
     /// With the time at which it was queued.
     Call(Box<OpenCall>, Instant),
 }
@@ -122,7 +122,10 @@ impl World {
         }
         for operation in frame.operations {
             let operation = SequencedOperation::try_from(operation).expect("our own frame");
-            let request = Request::Operation(operation.seq);
+            let request = Request::Operation(ClaimRef {
+                session: operation.session,
+                seq: operation.seq,
+            });
             match self.pods[pod].at_node.gate.refusal(role, &operation) {
                 Some(reply) => self.send(pod, |it| it.replies.push(reply)),
                 None => self.enqueue(
@@ -194,8 +197,9 @@ impl World {
                 let reply = convert::encode_renewal_reply(it.session, it.number, &replies[0]);
                 self.send(pod, |it| it.renewals.push(reply));
             }
-            (Some(Request::Operation(seq)), Reply::Operated(reply)) => {
-                let reply = convert::encode_operation_reply(seq, &reply);
+            (Some(Request::Operation(claim)), Reply::Operated(reply)) => {
+                let mut reply = convert::encode_operation_reply(claim.seq, &reply);
+                reply.delegation_unearned = !self.log.earned.contains(&claim);
                 self.send(pod, |it| it.replies.push(reply));
             }
             (Some(Request::Call(call, queued_at)), reply) => {

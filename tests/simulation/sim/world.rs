@@ -12,6 +12,7 @@ use sidelock_sidecar::ids::StreamRef;
 use sidelock_sidecar::lock_manager::state::{LockManager, LockManagerConfig};
 use sidelock_sidecar::recovery::record::SavedState;
 use sidelock_table::Table;
+use sidelock_table::claim::LockRequest;
 use sidelock_table::id::{ClaimId, SessionId};
 use sidelock_wire::v1;
 
@@ -51,6 +52,7 @@ pub struct Pod {
     /// Frames in both directions are slow until then.
     pub slow_until: u64,
     pub claims: Vec<ClaimId>,
+    pub last_locks: Option<Vec<LockRequest>>,
     pub releases: Releases,
 }
 
@@ -172,6 +174,7 @@ impl World {
                 cut_until: 0,
                 slow_until: 0,
                 claims: Vec::new(),
+                last_locks: None,
                 releases: Releases::default(),
             }
         });

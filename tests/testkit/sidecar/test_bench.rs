@@ -281,10 +281,10 @@ impl Bench {
         self.receive_attached(claims, seq);
     }
 
-    pub fn receive_attached(&mut self, claims: &[(u64, &[u64])], seq: Seq) {
+    pub fn snapshot(&mut self, claims: &[(u64, &[u64])], seq: Seq) -> SessionSnapshot {
         self.revision += 1;
         let session = self.session;
-        let attached = SessionSnapshot {
+        SessionSnapshot {
             session,
             generation: Generation(1),
             ttl_ms: SESSION_TTL as u32,
@@ -304,7 +304,11 @@ impl Bench {
                     delegation: None,
                 })
                 .collect(),
-        };
+        }
+    }
+
+    pub fn receive_attached(&mut self, claims: &[(u64, &[u64])], seq: Seq) {
+        let attached = self.snapshot(claims, seq);
         self.receive(IncomingFrame {
             session_snapshot: Some(attached),
             ..IncomingFrame::default()
@@ -334,7 +338,11 @@ impl Bench {
     pub fn reply(&mut self, seq: Seq, reply: OperationReply) {
         let reply = Some(SequencedReply::Applied(reply));
         self.receive(IncomingFrame {
-            operation_responses: vec![OperationResponse { seq, reply }],
+            operation_responses: vec![OperationResponse {
+                seq,
+                reply,
+                earns_delegation: true,
+            }],
             ..IncomingFrame::default()
         });
     }

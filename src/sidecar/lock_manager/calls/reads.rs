@@ -7,6 +7,7 @@ use crate::lock_manager::step::Step;
 use crate::reads::local_reads::LocalReads;
 use crate::reads::pending::{PendingRead, READS_MAX};
 use crate::service::{Consistency, ReadResult};
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_queries::{Access, AnyOutput, AnyQuery};
 use sidelock_wire::query_class::QueryClass;
 
@@ -22,8 +23,8 @@ impl Step<'_> {
             Consistency::Available => is_quorum_lost,
             Consistency::Linearizable => false,
         };
-        if let Some(result) = self.local_reads().read_from_delegation(&query)
-            && (result.linearizable || accepts_cached)
+        if (accepts_cached || mutants::is_active(Mutant::StaleReadLinearizable))
+            && let Some(result) = self.local_reads().read_from_delegation(&query)
         {
             return Completion::Ready(Ok(result));
         }

@@ -9,7 +9,7 @@ use crate::claims::parts::callers::WaitingCaller;
 use crate::claims::parts::placement::Place;
 use crate::claims::parts::withdrawal::Withdrawal;
 use crate::durable::calls::Access;
-use crate::ids::{CallerId, ClaimKey};
+use crate::ids::{CallerId, ClaimKey, LocalLockId};
 use crate::lock_manager::calls::lookups::repeat_answer;
 use crate::lock_manager::responses::{ClaimResult, Completion};
 use crate::lock_manager::step::Step;
@@ -75,16 +75,20 @@ impl Step<'_> {
         // The wait of an owner with other claims may close a deadlock, which only the cluster can find.
         let is_deferred = !owner_has_claims && self.defer_if_surplus(key);
         if is_local && !is_deferred {
-            let claim = self.claims.get(key).expect("it was just created");
-            let (wanted, priority) = (&claim.request.locks[0], claim.request.priority);
-            let lock = self.delegations.enqueue(self.now, key, wanted, priority);
-            self.claims.place_at_local_lock(key, lock);
-            return Ok((caller.id, Place::LocalLock(lock)));
+            return Ok((caller.id, Place::LocalLock(self.enqueue_locally(key))));
         }
         if !is_deferred {
             self.request_claim(key);
         }
         Ok((caller.id, Place::Nowhere))
+    }
+
+    pub fn enqueue_locally(&mut self, key: ClaimKey) -> LocalLockId {
+        let claim = self.claims.get(key).expect("the caller has found it");
+        let (wanted, priority) = (&claim.request.locks[0], claim.request.priority);
+        let lock = self.delegations.enqueue(self.now, key, wanted, priority);
+        self.claims.place_at_local_lock(key, lock);
+        lock
     }
 
     pub fn repeat_claim(

@@ -11,6 +11,7 @@ use crate::claims::reports::is_cancelled;
 use crate::durable::calls::CallResult;
 use crate::ids::ClaimKey;
 use crate::lock_manager::step::Step;
+use crate::service::ClaimRequest;
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_platform::clock::Instant;
 use sidelock_table::reply::DurableReply;
@@ -38,13 +39,19 @@ impl Step<'_> {
         }
     }
 
-    /// A claim with `queue` gets its position from the cluster. A wait for a delegated lock costs the cluster nothing.
+    /// A claim with `queue` gets its position from the cluster. A wait in a batch or for a delegated lock costs the cluster nothing.
     fn can_defer(&self, claim: &Claim) -> bool {
         let request = &claim.request;
-        let local = || self.delegations.find(&request.locks.first()?.name);
-        !request.queue
-            && !request.wait.is_zero()
-            && local().is_none_or(|lock| lock.delegation().is_none())
+        !request.queue && !request.wait.is_zero() && !self.can_wait_locally(request)
+    }
+
+    fn can_wait_locally(&self, request: &ClaimRequest) -> bool {
+        let lock = request
+            .locks
+            .first()
+            .and_then(|it| self.delegations.find(&it.name));
+        lock.is_some_and(|it| it.can_refuse_waiters() && !it.is_semaphore())
+            && self.delegations.is_local(self.now, request)
     }
 
     fn defer(&mut self, key: ClaimKey, until: Instant, report: QueueReport) {
@@ -70,8 +77,16 @@ impl Step<'_> {
         if let Some(claim) = self.claims.get(key) {
             self.long_queues.record_join(self.now, key, claim);
         }
+        let is_deferred = self.claims.is(key, Claim::is_deferred);
         self.claims.restart_request(key);
-        self.request_claim(key);
+        // In the cluster's queue, the claim would recall its own sidecar's delegation.
+        let stays_here = |Claim { request, .. }: &Claim| {
+            self.can_wait_locally(request) && self.claims.of_owner(request).nth(1).is_none()
+        };
+        match is_deferred && self.claims.is(key, stays_here) {
+            true => _ = self.enqueue_locally(key),
+            false => self.request_claim(key),
+        }
     }
 
     /// A claim has stopped waiting. Deferred claims may take its place.

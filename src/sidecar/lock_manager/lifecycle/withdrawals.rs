@@ -7,6 +7,7 @@ use crate::claims::parts::withdrawal::Withdrawal;
 use crate::ids::ClaimKey;
 use crate::lock_manager::step::Step;
 use crate::session::operation_queue::OperationPurpose;
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::command::Operation;
 use sidelock_table::duration::millis;
 use sidelock_table::id::Seq;
@@ -32,10 +33,12 @@ impl Step<'_> {
             return None;
         }
         if let Some(lock) = self.claims.get(key)?.local_lock() {
-            self.delegations
-                .get(lock)?
+            // A claim with a batch behind it uses all of its time. The earlier waiters leave meanwhile, so the lock is delegated.
+            let local = self.delegations.get(lock)?;
+            let is_alone = local.waiter_count() == 1 || mutants::is_active(Mutant::BatchWithdrawn);
+            local
                 .request()
-                .filter(|it| it.named_claim == key)?;
+                .filter(|it| it.named_claim == key && is_alone)?;
             self.hand_over_lock(lock);
         }
         let claim = self.claims.get(key)?;

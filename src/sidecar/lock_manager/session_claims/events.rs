@@ -12,7 +12,7 @@ use crate::telemetry_event::TelemetryEvent;
 use sidelock_table::claim::{ClaimSummary, EndCause, WaitEdge};
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimRef, Revision, Seq, TokenBlock};
-use sidelock_table::reply::{DelegationGrant, Grant, Refusal};
+use sidelock_table::reply::{Grant, Refusal};
 
 impl Step<'_> {
     /// Adds a request to leave to `notices`, by its claim or delegation.
@@ -43,22 +43,11 @@ impl Step<'_> {
     }
 
     /// An event about the claim or the local lock with this number. `None` if the event is outdated.
-    pub fn handle_claim_event(&mut self, seq: Seq, event: Effect) -> Option<()> {
+    fn handle_claim_event(&mut self, seq: Seq, event: Effect) -> Option<()> {
         match (event, self.delegations.find_by_seq(seq)) {
-            (Effect::Granted(grant), Some(lock)) => self.handle_lock_grant(lock, grant, None),
-            (Effect::Granted(grant), None) => {
-                let key = self.claims.claim_if_newer(seq, grant.revision)?;
-                self.handle_grant(key, grant.tokens);
-            }
-            (Effect::Delegated(DelegationGrant { grant, block }), Some(lock)) => {
-                self.handle_lock_grant(lock, grant, Some(block));
-            }
-            (Effect::Delegated(DelegationGrant { grant, .. }), None) => {
-                let key = self.claims.claim_if_newer(seq, grant.revision)?;
-                if let [token] = *grant.tokens {
-                    self.convert_to_plain_claim(key, seq, token);
-                    self.handle_grant(key, grant.tokens);
-                }
+            (Effect::Granted(grant), _) => self.handle_cluster_grant(seq, grant, None)?,
+            (Effect::Delegated(it), _) => {
+                self.handle_cluster_grant(seq, it.grant, Some(it.block))?
             }
             (Effect::ClaimEnded { cause, cycle, .. }, Some(lock)) => {
                 self.handle_revocation(lock, cause, &cycle);
@@ -139,27 +128,28 @@ impl Step<'_> {
         }
     }
 
-    /// The cluster has granted a lock, with a block of tokens if the lock is delegated.
-    pub fn handle_lock_grant(
+    /// Every grant of the cluster to this session's requests comes here: from a reply, an event, or the list of a new stream.
+    /// A delegation has a block of tokens. `None` if the grant is outdated.
+    pub fn handle_cluster_grant(
         &mut self,
-        lock: LocalLockId,
+        seq: Seq,
         grant: Grant,
         block: Option<TokenBlock>,
-    ) {
-        let (revision, &[token]) = (grant.revision, &*grant.tokens) else {
-            return;
-        };
-        match self.delegations.handle_grant(lock, revision, token, block) {
-            GrantEffect::None => {}
-            GrantEffect::Abandon(seq) => self.abandon_grant(seq),
-            GrantEffect::HandOver(seq) => {
-                self.hand_over_lock(lock);
-                if let Some(key) = self.claims.key_by_seq(seq) {
-                    self.claims.set_revision(key, revision);
-                    self.handle_grant(key, grant.tokens);
-                }
+    ) -> Option<()> {
+        let (revision, token) = (grant.revision, *grant.tokens.first()?);
+        if let Some(lock) = self.delegations.find_by_seq(seq) {
+            match self.delegations.handle_grant(lock, revision, token, block) {
+                GrantEffect::None => return Some(()),
+                GrantEffect::Abandon => self.abandon_grant(seq),
+                GrantEffect::HandOver => _ = self.hand_over_lock(lock),
             }
         }
+        let key = self.claims.claim_if_newer(seq, revision)?;
+        if block.is_some() {
+            self.convert_to_plain_claim(key, seq, token);
+        }
+        self.handle_grant(key, grant.tokens);
+        Some(())
     }
 
     /// The cluster has refused the request for a lock.
@@ -214,7 +204,6 @@ impl Step<'_> {
 
     /// Somebody outside of this sidecar reads a delegated lock. The cluster can only answer when it knows the claims.
     fn handle_external_read(&mut self, lock: LocalLockId) {
-        self.delegations.record_external_read(self.now, lock);
         let delegated = self.delegations.get(lock);
         let delegated = delegated.filter(|lock| lock.delegation().is_some());
         match delegated.map(|lock| lock.holders.is_empty()) {

@@ -5,8 +5,7 @@ use crate::claims::parts::callers::Callers;
 use crate::claims::store::Claims;
 use crate::delegations::local_lock::LocalLock;
 use crate::delegations::next_action::{Blocker, LockAction, NewWaiter};
-use crate::delegations::retention_policy::FIRST_BLOCK_TOKENS;
-use crate::delegations::store::{Delegations, RequestAgain};
+use crate::delegations::store::{Delegations, FIRST_BLOCK_TOKENS, RequestAgain};
 use crate::ids::{ClaimKey, LocalLockId};
 use crate::lock_manager::step::Step;
 use crate::recovery::record::LatestTokens;
@@ -97,7 +96,7 @@ impl Step<'_> {
         if self.delegations.get(lock)?.waiter_count() > 1 {
             return self.hand_over_lock(lock);
         }
-        let back = self.delegations.build_return(self.now, lock);
+        let back = self.delegations.build_return(lock);
         let next = self.delegations.get(lock).and_then(LocalLock::next_waiter);
         self.request_again(lock);
         if let Some(next) = next {
@@ -156,7 +155,7 @@ impl Step<'_> {
     /// From now on, the cluster knows all claims on a lock by name. Claims that hold are named in the return of the
     /// delegation, whose number is the result.
     pub fn hand_over_lock(&mut self, lock: LocalLockId) -> Option<Seq> {
-        let handed_over = self.delegations.hand_over(self.now, lock)?;
+        let handed_over = self.delegations.hand_over(lock)?;
         let taken_over = handed_over.request.as_ref().filter(|(_, fits)| *fits);
         let named = taken_over.map(|(request, _)| request.named_claim);
         // The waiters go first, because their reserved places end with the request or the delegation.

@@ -26,13 +26,13 @@ impl Step<'_> {
             if !self.claims.is(key, is_older) {
                 continue;
             }
-            self.claims.set_revision(key, snapshot.revision);
             match find_listed(snapshot, seq) {
-                Some(listed) => self.apply_listed_claim(key, listed),
+                Some(listed) => self.apply_listed(listed, snapshot.revision),
                 // The cluster has not applied the request yet. It is sent again.
                 None if seq > snapshot.last_seq => {}
                 None => self.handle_missing_claim(key),
             }
+            self.claims.set_revision(key, snapshot.revision);
         }
         let locks = self.delegations.iter();
         let locks = locks.filter_map(|(id, lock)| Some((id, lock.seq()?)));
@@ -49,11 +49,31 @@ impl Step<'_> {
         }
     }
 
-    fn apply_listed_claim(&mut self, key: ClaimKey, listed: &ClaimSnapshot) {
-        if !listed.tokens.is_empty() {
-            self.handle_grant(key, listed.tokens.clone());
-        }
-        if listed.break_requested {
+    /// Handles the events for which an entry of the list stands.
+    fn apply_listed(&mut self, listed: &ClaimSnapshot, revision: Revision) {
+        let (claim, tokens, delegation) = (
+            listed.claim,
+            listed.tokens.clone(),
+            listed.delegation.as_ref(),
+        );
+        // The grant can give the claim another number, or this number to a claim.
+        let key = self.claims.key_by_seq(claim.seq);
+        let grant = Grant {
+            claim,
+            revision,
+            tokens,
+        };
+        self.handle_cluster_grant(claim.seq, grant, delegation.map(|it| it.block));
+        if let Some(lock) = self.delegations.find_by_seq(claim.seq) {
+            if let Some(recalled) = delegation.filter(|it| it.recalled) {
+                self.handle_recall(lock, recalled.usage_requested, None);
+            }
+            if listed.break_requested {
+                self.handle_lock_break_request(lock);
+            }
+        } else if listed.break_requested
+            && let Some(key) = key.or(self.claims.key_by_seq(claim.seq))
+        {
             self.handle_break_request(key);
         }
     }
@@ -89,21 +109,7 @@ impl Step<'_> {
             }
             return;
         };
-        if !listed.tokens.is_empty() {
-            let block = listed.delegation.as_ref().map(|it| it.block);
-            let grant = Grant {
-                claim: listed.claim,
-                revision: snapshot.revision,
-                tokens: listed.tokens.clone(),
-            };
-            self.handle_lock_grant(lock, grant, block);
-        }
-        if let Some(delegation) = listed.delegation.as_ref().filter(|it| it.recalled) {
-            self.handle_recall(lock, delegation.usage_requested, None);
-        }
-        if listed.break_requested {
-            self.handle_lock_break_request(lock);
-        }
+        self.apply_listed(listed, snapshot.revision);
     }
 
     /// This process has taken over the session of an earlier one. Claims that held under a delegation continue as plain
@@ -142,7 +148,12 @@ impl Step<'_> {
             find_listed(snapshot, *delegation).is_some_and(|listed| listed.delegation.is_some())
         });
         if let Some(listed) = seq.and_then(|seq| find_listed(snapshot, seq)) {
-            self.apply_listed_claim(key, listed);
+            if !listed.tokens.is_empty() {
+                self.handle_grant(key, listed.tokens.clone());
+            }
+            if listed.break_requested {
+                self.handle_break_request(key);
+            }
             // The claim was named in the request for the lock, which was then delegated.
             listed.delegation.as_ref()?;
             self.claims.withdraw_request(key);

@@ -11,13 +11,12 @@ use crate::session::cluster_session::OperationEffect;
 use crate::session::operation_queue::{OperationPurpose, RequestTarget};
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_table::claim::EndCause;
-use sidelock_table::effect::Effect;
-use sidelock_table::id::Seq;
+use sidelock_table::id::{LockName, Seq};
 use sidelock_table::reply::OperationReply;
 
 impl Step<'_> {
     pub fn handle_operation_response(&mut self, response: OperationResponse) {
-        let seq = response.seq;
+        let (seq, is_earned) = (response.seq, response.earns_delegation);
         let (purpose, reply) = match self.session.handle_operation(self.now, response) {
             OperationEffect::None => return,
             OperationEffect::SessionLost(reason) => return self.replace_lost_session(reason),
@@ -38,6 +37,11 @@ impl Step<'_> {
             Some(OperationReply::Ended { previous_state, .. }) => Some(previous_state),
             _ => None,
         };
+        if matches!(purpose, OperationPurpose::Request(_))
+            && let Some(name) = self.single_lock_of(seq)
+        {
+            self.delegations.record_verdict(self.now, &name, is_earned);
+        }
         match purpose {
             OperationPurpose::Request(target) => match target {
                 RequestTarget::Claim(key) => self.handle_acquire_reply(key, seq, reply),
@@ -82,6 +86,15 @@ impl Step<'_> {
         }
     }
 
+    /// The lock of the request with this number, unless it has several.
+    fn single_lock_of(&self, seq: Seq) -> Option<LockName> {
+        if let Some(lock) = self.delegations.find_by_seq(seq) {
+            return Some(self.delegations.get(lock)?.name().clone());
+        }
+        let locks = &self.claims.get(self.claims.key_by_seq(seq)?)?.request.locks;
+        (locks.len() == 1).then(|| locks[0].name.clone())
+    }
+
     /// The reply to the request for a claim.
     fn handle_acquire_reply(&mut self, key: ClaimKey, seq: Seq, reply: Option<OperationReply>) {
         // The cluster did not list the claim when the stream attached, so the claim has ended since the reply was made.
@@ -97,10 +110,10 @@ impl Step<'_> {
                 }
             }
             Some(OperationReply::Granted(grant)) => {
-                self.handle_claim_event(seq, Effect::Granted(grant));
+                self.handle_cluster_grant(seq, grant, None);
             }
-            Some(OperationReply::Delegated(grant)) => {
-                self.handle_claim_event(seq, Effect::Delegated(grant));
+            Some(OperationReply::Delegated(it)) => {
+                self.handle_cluster_grant(seq, it.grant, Some(it.block));
             }
             Some(OperationReply::Queued {
                 revision,
@@ -135,9 +148,9 @@ impl Step<'_> {
             return;
         }
         match reply {
-            Some(OperationReply::Granted(grant)) => self.handle_lock_grant(lock, grant, None),
+            Some(OperationReply::Granted(grant)) => _ = self.handle_cluster_grant(seq, grant, None),
             Some(OperationReply::Delegated(it)) => {
-                self.handle_lock_grant(lock, it.grant, Some(it.block))
+                self.handle_cluster_grant(seq, it.grant, Some(it.block));
             }
             Some(OperationReply::Queued {
                 ahead, blocked_by, ..

@@ -51,10 +51,6 @@ impl Call {
         }
     }
 
-    pub fn was_answered_at_once(&self) -> bool {
-        matches!(self.completion, Completion::Ready(_))
-    }
-
     pub fn has_late_response(&self, pods: &[Pod]) -> bool {
         matches!(self.completion, Completion::Pending(caller) if pods[self.pod].responses.contains_key(&(self.process, caller)))
     }

@@ -18,7 +18,7 @@ use crate::world::PODS;
 const JOB_LOCKS: [&str; 8] = [
     "job-0", "job-1", "job-2", "job-3", "job-4", "job-5", "job-6", "job-7",
 ];
-/// Only the apps of one pod want these, so they stay delegated.
+/// Mostly the apps of one pod want these, so they are delegated, and sometimes recalled.
 const POD_LOCKS: [[&str; 2]; PODS] = [["d0", "d3"], ["d1", "d4"], ["d2", "d5"]];
 /// All are shorter than the quarantine after a restore.
 const TTLS_MS: [u64; 4] = [500, 1_500, 4_000, 6_000];
@@ -98,7 +98,8 @@ impl Plan {
         match (kind, rng.random_range(0..10)) {
             (_, 0..4) => {}
             (Kind::Session, 4..9) => {
-                plan.move_to(rng, &POD_LOCKS[pod]);
+                let usual_pod = (pod + usize::from(rng.random_ratio(1, 10))) % PODS;
+                plan.move_to(rng, &POD_LOCKS[usual_pod]);
                 plan.work_us = any_scale(rng, 5_000, 7);
                 if rng.random_ratio(7, 8) {
                     plan.suit_delegation();

@@ -11,7 +11,7 @@ use sidelock::queries::token::VerifyToken;
 use sidelock::queries::waits::GetWaits;
 use sidelock::queries::{AnyQuery, ListedQuery};
 use sidelock::sidecar::lock_manager::state::CallerResponse;
-use sidelock::sidecar::service::{Consistency, SidecarMode};
+use sidelock::sidecar::service::Consistency;
 use sidelock::table::id::LockName;
 use sidelock::table::views::locks::LockStateFilter;
 
@@ -31,8 +31,6 @@ pub struct Reader {
     /// The cluster's names of the locks that the reader's team uses.
     locks: Vec<LockName>,
     call: Call,
-    /// Of the sidecar, at the request.
-    mode: SidecarMode,
 }
 
 impl Reader {
@@ -53,25 +51,12 @@ impl Reader {
             CallerResponse::Read,
             |it, now| it.read(now, query.clone(), Consistency::Linearizable),
         );
-        let pod = &context.pods[pod];
         Self {
             name,
-            mode: pod.manager.mode(pod.clock(context.now_us)),
             query,
             locks,
             call,
         }
-    }
-
-    /// The exception of guarantee 5: until it turns read-only, a sidecar verifies the token of a delegated lock by itself.
-    fn may_miss_break(&self, context: &Context<'_>) -> bool {
-        let (sent_at, breaks) = (self.call.sent_at, &context.model.breaks);
-        self.call.was_answered_at_once()
-            && self.mode == SidecarMode::Normal
-            && self
-                .query
-                .get::<VerifyToken>()
-                .is_some_and(|it| breaks.may_have_broken_delegation(sent_at, &it.name))
     }
 }
 
@@ -92,9 +77,7 @@ impl App for Reader {
             let checked =
                 isolation::check_answer(&context.pods[self.call.pod].config.name_prefix, &answer);
             checked.unwrap_or_else(|broken| panic!("at {now}: {broken}"));
-            if !self.may_miss_break(context) {
-                context.answers.push(answer);
-            }
+            context.answers.push(answer);
             context.count("reads_at_sidecars", true);
             context.count(self.name, true);
         }

@@ -32,7 +32,6 @@ const MOVE_INTERVAL_US: u64 = 500_000;
 const DURABLE_APP_INTERVAL_US: u64 = 700_000;
 const PIPELINE_INTERVAL_US: u64 = 300_000;
 const INTERRUPTION_INTERVAL_US: u64 = 4_000_000;
-/// Sidecars return idle delegations after 60 s, and some of their clocks are 40 % slow.
 const SETTLE_TIMEOUT_US: u64 = 180_000_000;
 const OUTAGE_US: u64 = 6_000_000;
 

@@ -55,12 +55,6 @@ impl Breaks {
         }
     }
 
-    pub fn may_have_broken_delegation(&self, now: u64, lock: &LockName) -> bool {
-        self.0
-            .iter()
-            .any(|it| it.lock == *lock && it.may_be_unnoticed(now))
-    }
-
     /// Records the earlier breaks that can still hit a new claim.
     pub(super) fn expose(&self, claim: &mut ModelClaim) {
         let now = claim.requested_at;

@@ -18,9 +18,6 @@ use sidelock_wire::convert::error::{ConvertResult, FieldProblem, invalid};
 use sidelock_wire::convert::{Field, page_limit, zero_if_none};
 use sidelock_wire::{convert_struct, truncate_to_bytes, v1};
 
-/// A sidecar has no cache of the history: it always reads the most current one that it can get.
-const CONSISTENCY: Consistency = Consistency::Available;
-
 /// A page of a lock's history, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetHistory {
@@ -38,7 +35,6 @@ impl Query for GetHistory {
     fn profile(&self) -> Profile<'_> {
         Profile {
             scope: Scope::HistoryOf(&self.name),
-            consistency: Some(CONSISTENCY),
             items_max: Some(self.limit),
             ..Profile::of_lock(&self.name)
         }
@@ -152,7 +148,8 @@ impl Query for ListHistory {
         Profile {
             // Each cluster numbers its records by itself, so a reader can follow only one of them.
             scope: Scope::OneCluster,
-            consistency: Some(CONSISTENCY),
+            // A sidecar has no cache of the history: it always reads the most current one that it can get.
+            consistency: Some(Consistency::Available),
             items_max: Some(self.query.limit),
             ..Profile::of_prefix(&self.query.prefix)
         }

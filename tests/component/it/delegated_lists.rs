@@ -187,11 +187,15 @@ async fn a_busy_lock_can_be_read_and_is_delegated_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cached_list_marks_a_delegation_and_leaves_it_in_place() {
+async fn cached_reads_mark_a_delegation_and_leave_it_in_place() {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;
     take_locally(&served, &json!({"lock": "a", "ttl_ms": 600_000})).await;
     for at in [served.addr, cluster.core.place(1).http] {
+        for path in ["locks/a/history", "locks/a/why", "held-locks"] {
+            let path = format!("/v1/{path}?consistency=cached");
+            assert_eq!(get(at, &path).await.status, 200);
+        }
         let page = get(at, "/v1/locks?consistency=cached").await.json();
         assert_eq!(page["items"][0]["holders"][0]["delegated"], true, "{page}");
     }

@@ -61,14 +61,14 @@ def the_page_shows_a_delegation_and_does_not_take_it_back(env):
         wait_until_equal(True, lambda: ORDER in lanes(ui))
         holder = wait_for("a delegation", hold_under_a_delegation)
         wait(sidecar, "inner-2", "inner", app={"service": "patient"})
-        wait_until_equal({"pod-b": ["counted"]}, lambda: lanes(ui).get("inner"))
+        wait_until_equal({"pod-b": ["counted"], "slow": ["hold"]}, lambda: lanes(ui).get("inner"))
         ui.page.locator("#lock-name").fill("inn")
         ui.show("locks")
         ui.page.locator("#held-search").fill("inner")
         wait_until_equal(True, lambda: "granted by its pod" in ui.text("#held-locks"))
     with open_page(env.browser, sidecar, "#lock=inner") as ui:
         wait_until_equal(True, lambda: "granted by its pod" in ui.text("#lock-holders") and "granted" in ui.text("#lock-history-table"))
-        wait_until_equal({"pod-b": ["counted"]}, lambda: lanes(ui).get("inner"))
+        wait_until_equal({"pod-b": ["counted"], "slow": ["hold"]}, lambda: lanes(ui).get("inner"))
         assert "quorum" not in ui.text("#lock"), ui.text("#lock")
     release(sidecar, holder)
     assert sidecar.read("/v1/claims/inner-2")["local"]

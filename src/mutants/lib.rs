@@ -33,7 +33,7 @@ mutants! {
     /// An acknowledgement sets the deadline by the newest renewal, not by the renewal that it acknowledges.
     AnyAckMovesDeadline by "lock_manager a_later_unacknowledged_renewal_does_not_move_the_deadline",
     /// The deadline has no margin for clocks that run at different rates.
-    RatesIgnored by "sim 9",
+    RatesIgnored by "sim 231",
     /// The table applies a renewal with an old number.
     OldRenewalCounts by "model",
     /// After a change of leader, session timers continue with their remaining time instead of a full TTL.
@@ -124,28 +124,28 @@ mutants! {
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
     /// The long poll of a durable waiter stays with a leader that was replaced.
-    WaitsStayWithOldLeader by "quorum 37",
+    WaitsStayWithOldLeader by "quorum 45",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 30",
+    ReconfirmedGrantKept by "quorum 80",
     /// The table drops the value and the lease with which a waiting claim is renewed.
     WaiterRenewalDropped by "quorum 0",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
-    ShorterTtlForgotten by "quorum 1",
+    ShorterTtlForgotten by "quorum 5",
     /// Until an upgrade is finalized, the release of one team ends another team's claim with the same id.
     ReleaseCrossesTeams by "quorum 4",
     /// A queued release ends whichever claim has its id by then.
     ReleaseFollowsId by "service a_queued_release_does_not_end_the_next_claim_with_its_id",
     // Lists.
     /// Unused delegations that slide into a page are listed as held.
-    UnusedDelegationListed by "quorum 0",
+    UnusedDelegationListed by "quorum 6",
     /// Locks are delegated again while a list resolves their delegations.
     DelegatedDuringList by "service no_lock_is_delegated_while_a_list_covers_it",
     /// The list of contended locks lacks those whose waiters are all within one sidecar.
-    ListMissesLocalWaiters by "quorum 1",
+    ListMissesLocalWaiters by "quorum 2",
     /// The wait-for graph lacks the waiters within a sidecar.
-    GraphMissesLocalWaiters by "quorum 1",
+    GraphMissesLocalWaiters by "quorum 2",
     /// An app learns that its claim is queued while the claim waits behind its sidecar's request, where no read finds it.
-    BatchedWaiterAcknowledged by "quorum 1",
+    BatchedWaiterAcknowledged by "quorum 11",
     // Policies.
     /// An identity can have more live claims than its policy allows.
     QuotaIgnored by "rules an_identity_has_at_most_the_claims_that_the_policy_allows",
@@ -165,7 +165,7 @@ mutants! {
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
     /// An operator gets the handover of another operator's move.
-    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 26",
+    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 32",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.
@@ -177,7 +177,7 @@ mutants! {
     /// A sidecar calls a claim unknown although a cluster that may have it does not answer.
     SilentClusterIgnored by "fleet a_claim_at_a_silent_cluster_is_not_unknown",
     /// An attempt that has left its id free answers for the id, although a cluster with a later claim is silent.
-    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee 3",
+    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee 57",
     // Queues.
     /// The waiting claims of an expired session stay in the queue.
     EndedSessionStaysQueued by "model",
@@ -303,7 +303,7 @@ mutants! {
     PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
     // Slow disks and networks.
     /// Nodes start the next election while the votes of the last one wait for an fsync.
-    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 37",
+    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 52",
     /// A candidate wins before its own vote is durable.
     OwnVoteUnsynced by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 11",
     /// A leader detaches all sessions as soon as its lease has expired.
@@ -346,7 +346,7 @@ mutants! {
     /// A drain returns delegated locks that are in use.
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
     /// A sidecar without a quorum confirms the tokens of its own claims, although an operator may have broken their locks.
-    TokenConfirmedWithoutQuorum by "quorum 1",
+    TokenConfirmedWithoutQuorum by "quorum 196",
     /// The sidecar answers a linearizable read from its delegation.
     StaleReadLinearizable by "lock_manager only_the_cluster_can_say_that_nobody_waits_for_a_delegated_lock",
 
@@ -380,7 +380,7 @@ mutants! {
     /// A full store evicts from the smallest team.
     SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
     /// A team finds the durable claims of other teams by any id.
-    TeamsShareIds by "quorum 4",
+    TeamsShareIds by "quorum 8",
     /// The denial of a waiter ends a claim that was granted meanwhile.
     DenialEndsHolder by "rules a_denial_ends_a_waiter_and_never_a_holder",
     /// A narrower closure keeps a wider one from revoking.

@@ -6,24 +6,37 @@ use rand::Rng;
 use rand::seq::IteratorRandom;
 use sidelock::sidecar::cluster_client::frame::{CallReply, CallRequest};
 use sidelock::sidecar::lock_manager::state::CallerResponse;
-use sidelock::sidecar::service::BreakAnswer;
+use sidelock::sidecar::service::{BreakAnswer, SidecarMode};
 
 use super::call::Call;
 use super::context::{App, Context, Interest};
+use crate::pod::Pod;
 use crate::transcript;
 
 pub struct Breaker {
     /// Of the break in the model.
     number: usize,
     call: Call,
+    /// The holder's pod, and what it verifies after the break.
+    next_read: Option<(usize, Interest)>,
 }
 
 impl Breaker {
-    /// Chooses the lock of the oldest holder, or of any holder. `None` if the pod's team holds no lock.
+    /// Chooses the lock of the oldest holder, or of any holder, in an unhealthy pod if there is one.
+    /// `None` if the pod's team holds no lock.
     pub fn start(context: &mut Context<'_>, pod: usize) -> Option<Self> {
         let (now, team) = (context.now_us, context.pods[pod].team());
         let holders = context.model.live().map(|(_, it)| it);
         let holders = holders.filter(|it| it.must_hold(now) && it.team == *team);
+        let is_unhealthy = |pod: &Pod| pod.manager.mode(pod.clock(now)) != SidecarMode::Normal;
+        let (suspects, others): (Vec<_>, _) =
+            holders.partition(|it| is_unhealthy(&context.pods[it.pod]));
+        let holders = if suspects.is_empty() {
+            others
+        } else {
+            suspects
+        }
+        .into_iter();
         let holder = match context.rng.random_bool(0.5) {
             true => holders.min_by_key(|it| it.granted_at),
             false => holders.choose(context.rng),
@@ -32,6 +45,8 @@ impl Breaker {
             holder?.locks[0].name.clone(),
             context.rng.random_ratio(2, 3),
         );
+        let next_read = holder
+            .and_then(|it| Some((it.pod, Interest::Token(name.clone(), *it.tokens.first()?))));
         let number = context.model.record_break(now, &name, force);
         let request = CallRequest::Break {
             name,
@@ -48,7 +63,11 @@ impl Breaker {
             CallerResponse::Call,
             |it, now| it.call(now, request),
         );
-        Some(Self { number, call })
+        Some(Self {
+            number,
+            call,
+            next_read,
+        })
     }
 }
 
@@ -58,6 +77,7 @@ impl App for Breaker {
         let Poll::Ready(response) = self.call.poll(now, context.pods) else {
             return true;
         };
+        context.next_reads.extend(self.next_read.take());
         transcript::record(now, format_args!("break {}: {response:?}", self.number));
         let sent = context.model.breaks.get_mut(self.number);
         match response {

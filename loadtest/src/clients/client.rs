@@ -110,6 +110,11 @@ pub trait Client: Send {
     async fn acquire(&mut self, request: AcquireRequest<'_>) -> Result<HeldLock, Failure>;
 
     async fn release(&mut self, held: &HeldLock) -> Result<(), Failure>;
+
+    /// Whether a sidecar has made the last grant by itself. Known only for requests that state their wait.
+    fn was_granted_locally(&self) -> bool {
+        false
+    }
 }
 
 /// A unique name.

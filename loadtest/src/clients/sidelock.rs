@@ -21,6 +21,7 @@ pub struct Sidelock {
     /// The connection that cancels waiting claims.
     canceller: Option<Http>,
     protocol: Protocol,
+    was_granted_locally: bool,
 }
 
 impl Sidelock {
@@ -29,6 +30,7 @@ impl Sidelock {
             http: Http::connect(url).await?,
             url: url.to_owned(),
             canceller: None,
+            was_granted_locally: false,
             protocol,
         })
     }
@@ -130,8 +132,16 @@ impl Client for Sidelock {
         match request.limit.map(|limit| (limit.by, limit.after)) {
             Some((GiveUp::Delete, after)) => Box::pin(self.claim_or_delete(&body, after)).await,
             Some((GiveUp::HangUp, after)) => Box::pin(self.claim_or_hang_up(&body, after)).await,
-            Some((GiveUp::Timeout, _)) | None => held(&self.http.post("/v1/claims", &body).await?),
+            Some((GiveUp::Timeout, _)) | None => {
+                let claim = self.http.post("/v1/claims", &body).await?;
+                self.was_granted_locally = claim["local"] == true;
+                held(&claim)
+            }
         }
+    }
+
+    fn was_granted_locally(&self) -> bool {
+        self.was_granted_locally
     }
 
     async fn release(&mut self, held: &HeldLock) -> Result<(), Failure> {

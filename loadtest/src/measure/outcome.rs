@@ -30,6 +30,7 @@ pub struct Outcome {
     pub errors: BTreeMap<String, u64>,
     /// Operations that were due but never started, because no worker was free.
     pub unserved: u64,
+    pub local_grants: u64,
     pub seconds: f64,
     pub grants: Vec<Grant>,
     /// The number of grants of each URL.
@@ -51,6 +52,7 @@ impl Outcome {
         self.release.merge(&other.release);
         self.refused.merge(&other.refused);
         self.unserved += other.unserved;
+        self.local_grants += other.local_grants;
         self.grants.extend(other.grants);
         for (all, one) in self.by_url.iter_mut().zip(other.by_url) {
             *all += one;

@@ -124,7 +124,7 @@ async fn pair(
     };
     match client.acquire(request).await {
         Ok(held) => {
-            recorder.granted(begun);
+            recorder.granted(begun, client.was_granted_locally());
             if !plan.hold.is_zero() {
                 tokio::time::sleep(plan.hold).await;
             }
@@ -194,7 +194,7 @@ impl Window {
 }
 
 impl Recorder {
-    fn granted(&self, begun: Begun) {
+    fn granted(&self, begun: Begun, is_local: bool) {
         let now = BootClock.now();
         if !self.window.holds(now) {
             return;
@@ -202,6 +202,7 @@ impl Recorder {
         let mut outcome = self.outcome.lock();
         let urls = outcome.by_url.len();
         outcome.by_url[self.worker % urls] += 1;
+        outcome.local_grants += u64::from(is_local);
         outcome.acquire.record(now.since(begun.due));
         outcome.service.record(now.since(begun.sent));
         if self.logs {

@@ -74,7 +74,7 @@ impl Deployment {
         count: usize,
         plan: &Plan,
     ) -> anyhow::Result<Run> {
-        let (outcome, mut run) = match &self.system {
+        let (outcome, run) = match &self.system {
             DeployedSystem::Sidelock(pods, cluster) => {
                 let part = ClusterUse {
                     cluster,
@@ -90,17 +90,14 @@ impl Deployment {
                 loaded(label, &target, servers, plan).await?
             }
         };
-        if let Some(local) = run.figures.get("local_grants") {
-            // The counters are read a moment after the window's two ends.
-            let share = (local / outcome.service.count() as f64).min(1.0);
-            run.figures.insert("local_share".to_owned(), share);
-        }
-        Ok(with_failed_jobs(run, &outcome))
+        Ok(with_job_counts(run, &outcome))
     }
 }
 
-pub fn with_failed_jobs(mut run: Run, outcome: &Outcome) -> Run {
+pub fn with_job_counts(mut run: Run, outcome: &Outcome) -> Run {
     let failed = outcome.refused.count() + outcome.errors.values().sum::<u64>();
+    let share = outcome.local_grants as f64 / outcome.service.count() as f64;
+    run.figures.insert("local_share".to_owned(), share);
     run.figures.insert("failed_jobs".to_owned(), failed as f64);
     run
 }

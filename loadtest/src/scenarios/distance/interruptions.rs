@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sidelock::platform::clock::{BootClock, Clock};
 use tokio::time::sleep;
 
-use super::deployment::{DeployedSystem, Deployment, UNDELEGATED, with_failed_jobs};
+use super::deployment::{DeployedSystem, Deployment, UNDELEGATED, with_job_counts};
 use super::workloads::ordinary_jobs;
 use crate::clients::{GiveUp, WaitLimit, http, unique};
 use crate::measure::load;
@@ -23,8 +23,8 @@ use crate::scenarios::form::Form;
 const PODS: usize = 4;
 const SECONDS: u64 = 6;
 const OTHER_HOLD: Duration = Duration::from_millis(1_200);
-/// A job that waits longer has met a backlog.
-const BACKLOG_WAIT: Duration = Duration::from_millis(50);
+/// A job that waits longer has met a backlog. A virtual machine can stall for a good part of this time.
+const BACKLOG_WAIT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy)]
 enum Interruption {
@@ -116,7 +116,7 @@ async fn measure_recovery(
     let late = outcome.grants.iter().filter(|it| it.waited > BACKLOG_WAIT);
     let last = Duration::from_nanos(late.map(|it| it.granted_ns).max().unwrap_or(0));
     let recovery = last.saturating_sub(ended?);
-    let mut run = with_failed_jobs(label.latencies(&outcome), &outcome);
+    let mut run = with_job_counts(label.latencies(&outcome), &outcome);
     if !matches!(kind, Interruption::PageAndScript) {
         run.figures
             .insert("recovery_s".to_owned(), recovery.as_secs_f64());
@@ -181,12 +181,7 @@ async fn measure_death(
 ) -> anyhow::Result<Run> {
     let (rested, shared) = (unique(), unique());
     for (folder, count) in [(&rested, 1), (&shared, PODS)] {
-        let plan = ordinary_jobs(
-            folder.clone(),
-            Spread::Uniform,
-            count,
-            Duration::from_secs(1),
-        );
+        let plan = ordinary_jobs(folder.clone(), Spread::Uniform, count, Duration::ZERO);
         load::run(
             &ClusterUse {
                 cluster,

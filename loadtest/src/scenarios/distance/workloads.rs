@@ -25,7 +25,7 @@ const LONE: &str = "lone acquire";
 pub fn ordinary_jobs(folder: String, spread: Spread, pods: usize, measured: Duration) -> Plan {
     Plan {
         // A lock is used three times a second, so delegations take about this long to settle.
-        warm_up: Duration::from_secs(2),
+        warm_up: Duration::from_secs(3),
         pace: Pace::Open { per_second: 300.0 },
         jitter: Duration::from_millis(50),
         locks: Locks::Spread {

@@ -34,7 +34,10 @@ def current_lock() -> "Lock | AsyncLock":
 
 
 class Lock(BaseLock):
-    """A lock for threads: `with` it, decorate a function with it, or call `acquire` and `release`."""
+    """A lock for threads: `with` it, decorate a function with it, or call `acquire` and `release`.
+
+    A block that is stopped by a `release` or `resign` from elsewhere raises nothing, and a decorated function then returns None.
+    If a block ends with a cancellation or the timeout of a future, `on_loss` runs before the release, with the reason `released`."""
 
     _io = BLOCKING
 

@@ -146,6 +146,7 @@ public final class Client implements AutoCloseable {
      * If you give up on the dependent stages instead, or on {@code get}, a grant that nobody waits for is given back. The future
      * stays incomplete. If you use it again within a minute, it claims again; after that, it fails with {@code wait-timeout}. Once
      * your code has got the lock, only your code releases it. A timeout can skip the stage that does, so prefer {@link #withLockAsync}.
+     * The lock also stays held after a timeout on a future that wraps this call, such as the result of {@code allOf}.
      * <p>
      * No thread owns the lock, so the request cannot be re-entrant. Release it with {@link Lock#releaseAsync} or
      * {@link Lock#close}; {@link Lock#release} counts as a release from elsewhere.
@@ -164,7 +165,8 @@ public final class Client implements AutoCloseable {
      * <p>
      * If you cancel the result or give it a timeout, {@link Lock#lost} completes, and the lock stays until the stage is complete.
      * The same on the stage itself hides the end of the work. Then {@link Lock#lost} and the result complete at once, and the lock
-     * stays for 5 seconds.
+     * stays for 5 seconds. A stage that {@code completeOnTimeout} completes counts as timed out, so use {@code delayedExecutor}
+     * for a mere delay.
      * <p>
      * The call shares no owner with other blocks, so deadlocks are found only if you state one.
      */

@@ -75,7 +75,8 @@ public final class Request {
 
     /**
      * Lets a thread take locks again that it took with this option, in the same modes. It gets the same claim, which ends with the
-     * last release. A durable lock belongs to no thread, and cannot be re-entrant.
+     * last release. A durable lock belongs to no thread, and cannot be re-entrant. Do not hand a re-entrant lock to another
+     * thread: the next task of the first thread could still enter it.
      */
     public Request reentrant() { return new Request(body, true, isAsyncRelease); }
 

@@ -14,10 +14,18 @@ import java.lang.annotation.Target;
  * </pre>
  * The call throws a {@link dev.sidelock.LockException} if it does not get the lock, or has lost it. The method learns of a loss
  * from {@link CurrentLock}. The lock lies inside {@code @Async} and Spring Security, and encloses retries, caching and a
- * transaction of the method. As with those annotations, a call on {@code this} bypasses it.
+ * transaction of the method. As with those annotations, a call on {@code this} bypasses it. An aspect that states an order runs
+ * outside the lock: with {@code @EnableCaching(order = 0)}, a cache hit needs no lock, and with {@code @EnableRetry(order = 0)},
+ * each attempt takes the lock anew.
  * <p>
  * A call inside a transaction keeps the lock until the commit or rollback, and later calls in that transaction share it. A lost lock
- * rolls back that transaction, and each one that has begun inside the method.
+ * rolls back that transaction, and each one that has begun inside the method. The latter needs a transaction manager that is a bean.
+ * A method with {@code REQUIRES_NEW} or {@code NOT_SUPPORTED} is not part of its caller's transaction, and releases its lock when
+ * it returns.
+ * <p>
+ * A call that would wait for its own thread throws an {@code IllegalStateException}: a transaction asks for a lock as exclusive
+ * that it holds as shared, or for a lock of a suspended transaction. Use the same mode in both calls. If that mode is exclusive,
+ * also make both calls {@link #reentrant}.
  * <p>
  * A method that returns a {@code CompletableFuture} or {@code CompletionStage} holds the lock until that is complete. The caller
  * does not wait for the lock, so the method runs on another thread, without the caller's thread-locals. With {@code @Async}, and

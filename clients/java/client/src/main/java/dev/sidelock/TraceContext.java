@@ -4,12 +4,17 @@ import java.lang.reflect.Proxy;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.function.Consumer;
 
 /** Turns the app's current trace into the headers of W3C Trace Context. */
 final class TraceContext {
-    /** Uses the API of OpenTelemetry if the app has it. By reflection, so that this package needs no dependency. */
-    static final Consumer<Map<String, String>> OPEN_TELEMETRY = findOpenTelemetry();
+    /** Where OpenTelemetry's agent keeps its own copy of the API. The name is internal to the agent, so AgentTest checks it. */
+    private static final String AGENT_PREFIX = "io.opentelemetry.javaagent.shaded.";
+
+    /** Uses the API of OpenTelemetry if the app or its agent has it. By reflection, so that this package needs no dependency. */
+    static final Consumer<Map<String, String>> OPEN_TELEMETRY =
+        findOpenTelemetry("").or(() -> findOpenTelemetry(AGENT_PREFIX)).orElse(carrier -> {});
 
     /** The length of tracestate that the standard asks everybody to pass on. */
     private static final int CHARS_MAX = 512;
@@ -29,24 +34,24 @@ final class TraceContext {
         return headers.toString();
     }
 
-    private static Consumer<Map<String, String>> findOpenTelemetry() {
+    private static Optional<Consumer<Map<String, String>>> findOpenTelemetry(String prefix) {
         try {
-            var context = Class.forName("io.opentelemetry.context.Context");
-            var setterType = Class.forName("io.opentelemetry.context.propagation.TextMapSetter");
-            var w3c = Class.forName("io.opentelemetry.api.trace.propagation.W3CTraceContextPropagator");
+            var context = Class.forName(prefix + "io.opentelemetry.context.Context");
+            var setterType = Class.forName(prefix + "io.opentelemetry.context.propagation.TextMapSetter");
+            var w3c = Class.forName(prefix + "io.opentelemetry.api.trace.propagation.W3CTraceContextPropagator");
             var propagator = w3c.getMethod("getInstance").invoke(null);
             var current = context.getMethod("current");
             var inject = w3c.getMethod("inject", context, Object.class, setterType);
             // The propagator only calls set(carrier, name, value).
             var setter = Proxy.newProxyInstance(setterType.getClassLoader(), new Class<?>[] {setterType},
                 (proxy, method, arguments) -> Json.object(arguments[0]).put((String) arguments[1], arguments[2]));
-            return carrier -> {
+            return Optional.of(carrier -> {
                 try {
                     inject.invoke(propagator, current.invoke(null), carrier, setter);
                 } catch (ReflectiveOperationException failed) { /* the claim starts its own trace */ }
-            };
+            });
         } catch (ReflectiveOperationException | LinkageError absent) {
-            return carrier -> {};
+            return Optional.empty();
         }
     }
 }

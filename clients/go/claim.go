@@ -3,6 +3,7 @@ package sidelock
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -12,7 +13,7 @@ import (
 const lostReleaseMax = time.Second
 
 // claim is the client's state of one claim, from its request to its release. The keeper's mutex guards it: callers hold
-// the mutex, except those of start, renew, acceptRenewal, release and forget.
+// the mutex, except those of start, renew, acceptRenewal, release, lossHeader and forget.
 type claim struct {
 	keeper  *keeper
 	id      string
@@ -200,12 +201,22 @@ func (c *claim) release(isLost bool) (err error) {
 	if isLost {
 		ctx, cancel := context.WithTimeout(context.Background(), lostReleaseMax)
 		defer cancel()
-		err = claimError(c.keeper.sidecar.ask(ctx, "DELETE", path, nil, nil))
+		err = claimError(c.keeper.sidecar.askWithHeader(ctx, "DELETE", path, c.lossHeader(), nil, nil))
 	} else {
 		err = c.keeper.sidecar.release(path, c.asyncRelease)
 	}
 	c.forget(hasEnded(err))
 	return err
+}
+
+// lossHeader reports a loss to the sidecar, which may not know of it, and would count a release. A release by id is not a loss.
+func (c *claim) lossHeader() http.Header {
+	c.keeper.mutex.Lock()
+	defer c.keeper.mutex.Unlock()
+	if c.loss == nil {
+		return nil
+	}
+	return http.Header{"Prefer": {"lost"}}
 }
 
 // hasEnded reports whether the claim is gone after a release with this result.

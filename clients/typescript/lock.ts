@@ -254,7 +254,8 @@ export class Lock {
     claim.released = true;
     this.#keeper.forget(claim);
     try {
-      if (claim.lost) await cleanUp(sidecar, path);
+      // The sidecar may not know of the loss, and would count a release.
+      if (claim.lost) await cleanUp(sidecar, path, { prefer: "lost" });
       else await sidecar.insist("DELETE", renewer.clientId ? `${path}?client=${renewer.clientId}` : path, { headers });
       if (!renewer.clientId) renewer.send({ kind: "close", streamId: claim.id }); // the claim may have a stream of its own
     } catch (error) {

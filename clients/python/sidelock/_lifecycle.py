@@ -26,6 +26,7 @@ from ._wait import Wait
 from ._work import Work, gave_up_waiting
 
 TAKEN = ("lock-held", "lock-delay", "wait-timeout")
+PREFER_LOST = "Prefer: lost\r\n"  # the sidecar may not know of the loss, and would count a release
 CALLBACK_MAX = 5.0  # seconds that a release waits for `on_loss`, which may need a mutex of the caller
 WORK_WAIT_MAX = 5.0  # seconds that a release waits for a block, which may itself wait for the caller
 
@@ -367,7 +368,7 @@ class BaseLock:
             self._state, claim.released = "releasing", True
             link.keeper.forget(claim)
             if claim.lost:
-                await link.cleanup.delete(self._io, path)
+                await link.cleanup.delete(self._io, path, PREFER_LOST)
             else:
                 # Keeps the event off the stream, unless the id came from outside: then another lock object may need it.
                 query = "" if claim.durable else link.keeper.streams.client_query()
@@ -382,7 +383,7 @@ class BaseLock:
             if self._state == "over" and not claim.durable:
                 link.keeper.streams.close(claim.id)
             elif not claim.durable:  # the caller can repeat the release, but the end of a block does not
-                link.cleanup.delete_later(path)
+                link.cleanup.delete_later(path, PREFER_LOST if claim.lost else "")
                 link.keeper.abandon(claim)
             link.keeper.idle.unpin(claim.id)
 

@@ -140,7 +140,7 @@ impl Acquisition {
 
     fn give_back(&self) {
         match self.is_in_doubt {
-            true => self.session.discard(&self.hold.claim_id(), true),
+            true => self.session.discard(&self.hold, true),
             false => self.session.unregister(&self.hold.claim_id()),
         }
     }

@@ -182,7 +182,7 @@ impl Drop for Lock {
         }
         // A block that is dropped owes the release that has stopped it.
         if (!self.is_durable || self.hold.is_stopped()) && !self.hold.is_released() {
-            session.discard(&self.claim_id, false);
+            session.discard(&self.hold, false);
         }
     }
 }

@@ -40,6 +40,8 @@ const LOST_RELEASE_MAX: Duration = Duration::from_millis(500);
 const RENEWAL_IDS_MAX: usize = 1_000;
 /// With this header, the claims of a frozen process expire although its stream stays open.
 const REQUIRE_RENEWALS: &str = "Prefer: require-renewals\r\n";
+/// The sidecar may not know of a loss, and would count a release.
+const PREFER_LOST: &str = "Prefer: lost\r\n";
 
 pub(crate) struct Session {
     pub(crate) pool: Pool,
@@ -274,8 +276,11 @@ impl Session {
             return loss.map_or(Ok(()), Err);
         }
         self.unregister(&hold.claim_id());
-        let patience = if loss.is_some() { LOST_RELEASE_MAX } else { ANSWER_MAX };
-        let headers = if is_async { "Prefer: respond-async\r\n" } else { "" };
+        let (headers, patience) = match &loss {
+            Some(_) => (PREFER_LOST, LOST_RELEASE_MAX),
+            None if is_async => ("Prefer: respond-async\r\n", ANSWER_MAX),
+            None => ("", ANSWER_MAX),
+        };
         let answer = self.delete(&hold.claim_id(), false, headers, patience).await;
         if is_gone(&answer) {
             hold.set_released();
@@ -289,10 +294,11 @@ impl Session {
     }
 
     /// Releases in the background. `is_unused` means that the app never got the lock.
-    pub(crate) fn discard(self: &Arc<Self>, claim_id: &str, is_unused: bool) {
-        self.unregister(claim_id);
-        let (session, claim_id) = (self.clone(), claim_id.to_owned());
-        self.runtime.spawn(async move { session.delete(&claim_id, is_unused, "", CLEANUP_MAX).await });
+    pub(crate) fn discard(self: &Arc<Self>, hold: &Hold, is_unused: bool) {
+        let (session, claim_id) = (self.clone(), hold.claim_id());
+        self.unregister(&claim_id);
+        let headers = if !is_unused && hold.loss().is_some() { PREFER_LOST } else { "" };
+        self.runtime.spawn(async move { session.delete(&claim_id, is_unused, headers, CLEANUP_MAX).await });
     }
 
     /// Tries for some time, because the sidecar may be restarting. After a failure, the claim ends with its lease.

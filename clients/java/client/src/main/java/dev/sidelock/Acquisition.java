@@ -222,7 +222,7 @@ final class Acquisition {
         var path = Sidecar.claimPath(unused.id) + (stream.isOld() ? "" : "?unused=true");
         return CompletableFuture.runAsync(() -> {
             try {
-                keeper.sidecar.release(path, false, GIVE_BACK_MAX);
+                keeper.sidecar.release(path, "", GIVE_BACK_MAX);
             } catch (LockException error) {
                 if (!error.isLoss()) keeper.abandon(unused);
             } finally {

@@ -200,8 +200,10 @@ final class KeptClaim {
             if (isUnused && !stream.isOld()) path += "?unused=true";
             else if (!isDurable && !stream.isOld()) path += "?client=" + stream.clientId; // saves the event of this release
         }
+        // The sidecar may not know of the loss, and would count a release.
+        var headers = wasLost && !isUnused ? "Prefer: lost\r\n" : isAsyncRelease ? "Prefer: respond-async\r\n" : "";
         try {
-            keeper.sidecar.release(path, isAsyncRelease, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
+            keeper.sidecar.release(path, headers, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
             hasEnded = true;
         } finally {
             if (ownStream != null) ownStream.close(); // only now: the sidecar takes a closed connection for the holder's death

@@ -177,7 +177,7 @@ public final class Lease {
         try {
             long left = end - System.nanoTime();
             if (isOver) return;
-            if (renewedMs == 0 && left <= 0) release();
+            if (renewedMs == 0 && left <= 0) endOnTime();
             else if (needsRenewal()) renew(renewedMs != 0 ? renewedMs : Request.millis(Duration.ofNanos(left)));
         } catch (LockException error) {
             // A loss is logged. After any other error, the deadline stands until the next attempt.
@@ -185,6 +185,12 @@ public final class Lease {
             plan();
             guard.unlock();
         }
+    }
+
+    /** A claim whose own lease ends now is left to expire: the sidecar would count a release after the deadline as a loss. */
+    private void endOnTime() {
+        if (isCovered && lock.deadline() - System.nanoTime() <= 0) isOver = true;
+        else release();
     }
 
     /**

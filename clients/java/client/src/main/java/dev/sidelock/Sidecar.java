@@ -52,8 +52,7 @@ final class Sidecar {
     }
 
     /** Gives the lock of a claim back. An interrupt does not stop it: it is short, and has to arrive. */
-    void release(String path, boolean isAsync, Duration patience) {
-        var headers = isAsync ? "Prefer: respond-async\r\n" : "";
+    void release(String path, String headers, Duration patience) {
         Threads.uninterruptibly(() -> retry(patience, () -> ask("DELETE", path, headers, "", patience)));
     }
 

@@ -10,6 +10,8 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.UnaryOperator;
 import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -81,6 +83,22 @@ class LeaseTest {
             assertTrue(new Client().tryLock(request).isEmpty());
             lease.release();
             new Client().lock(request).release();
+        }
+    }
+
+    @Test void the_planned_end_is_a_loss_only_if_the_work_outlasts_it() throws Exception {
+        var losses = new CopyOnWriteArrayList<String>();
+        UnaryOperator<String> record = sent -> {
+            if (sent.contains("Prefer: lost")) losses.add(sent);
+            return sent;
+        };
+        try (var relay = new Relay(record, answer -> answer)) {
+            var lease = Lease.tryFor(relay.client(), request, Duration.ofSeconds(2)).orElseThrow();
+            // The second lease gives the timer of the first one time to run.
+            Lease.tryFor(new Client(), request.waitForever(), Duration.ofSeconds(2)).orElseThrow().lock().lost().get();
+            assertTrue(losses.isEmpty(), losses.toString());
+            lease.release();
+            while (losses.isEmpty()) Thread.sleep(20);
         }
     }
 

@@ -65,6 +65,23 @@ export function integerElement(number) {
 }
 
 /**
+ * Without separators, so that it can be pasted into a search of the logs.
+ * @param {number | undefined} token
+ */
+export function tokenElement(token) {
+  return token === undefined ? '' : el('data', { value: token }, String(token));
+}
+
+/**
+ * `durable, expires in 22 min`. Empty for a claim that ends with the session of its sidecar.
+ * @param {{durable?: boolean, expires_in_ms?: number}} holder
+ */
+export function leaseText({ durable, expires_in_ms: left }) {
+  if (!durable) return '';
+  return left === undefined ? 'durable' : `durable, expires in ${formatDuration(left)}`;
+}
+
+/**
  * With a limit, adds how much of it is used: `20 MiB (25 %)`.
  * @param {number | undefined} bytes
  * @param {number} [limit]

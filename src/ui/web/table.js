@@ -17,9 +17,9 @@ export function createTable(caption, columns, keyOf, emptyText = '') {
     sort ? el('button', { type: 'button', 'data-sort': sort }, header) : header));
   const body = el('tbody');
   const table = el('table', {}, el('caption', {}, caption), el('thead', {}, el('tr', {}, ...headers)), body);
-  const scrollArea = el('div', { class: 'scroll', hidden: true }, table);
+  const scrollArea = el('div', { class: 'scroll', role: 'group', 'aria-label': caption, hidden: true }, table);
   const emptyMessage = el('p', { class: 'muted' }, emptyText);
-  stackIfTooWide(table, scrollArea);
+  fitIntoArea(table, scrollArea);
 
   const createRow = () => el('tr', {}, ...columns.map(({ header, numeric }) => el('td', { class: numeric && 'numeric', 'data-header': header })));
   const updateRow = (tr, row) => {
@@ -46,11 +46,12 @@ export function createTable(caption, columns, keyOf, emptyText = '') {
 }
 
 /**
- * Turns each row into a block of labelled values while the columns do not fit side by side.
+ * Turns each row into a block of labelled values while the columns do not fit side by side. Makes the area
+ * a tab stop while it scrolls, so that the keyboard reaches all rows.
  * @param {HTMLElement} table
  * @param {HTMLElement} area
  */
-function stackIfTooWide(table, area) {
+function fitIntoArea(table, area) {
   // An observer's call must not change the sizes that it observes.
   const observer = new ResizeObserver(() => requestAnimationFrame(() => {
     // The trial must not shorten the page, which would scroll it.
@@ -58,6 +59,8 @@ function stackIfTooWide(table, area) {
     table.classList.remove('stacked');
     table.classList.toggle('stacked', table.offsetWidth > area.clientWidth);
     area.style.minHeight = '';
+    if (area.scrollHeight > area.clientHeight) area.tabIndex = 0;
+    else if (area !== document.activeElement) area.removeAttribute('tabindex');
   }));
   observer.observe(table);
   observer.observe(area);

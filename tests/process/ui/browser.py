@@ -41,6 +41,7 @@ READ_FACTS = "(facts) => facts.map(({children}) => [...children].map((it) => it.
 REPLACE_FIELDS = """
 (fields) => {
   window.parseJson ??= JSON.parse;
+  Response.prototype.json = async function () { return JSON.parse(await this.text()); };
   JSON.parse = (text) => window.parseJson(text, (name, value) => (Object.hasOwn(fields, name) ? fields[name] ?? undefined : value));
 }
 """

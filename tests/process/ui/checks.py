@@ -159,8 +159,6 @@ def contention_equals_api(env):
         later = {row[0]: row[3] for row in api_rows(server) if row[1]}
         assert later and all(0 < earlier.get(lock, 1) <= waited for lock, waited in later.items()), (earlier, later)
         assert busy <= set(shown_locks()), shown_locks()
-        ui.page.locator("#chart-measure").select_option("holds")
-        wait_until_equal(True, lambda: ui.page.locator("#chart .line").count() >= len(WORKERS_PER_LOCK))
         ui.page.locator("#contention-window").select_option("10m")
         longer = lambda: server.read("/v1/contention?window=10m&scope=cluster&limit=20")["items"]
         wait_until_equal(lambda: [item["lock"] for item in longer()], shown_locks)

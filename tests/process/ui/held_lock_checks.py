@@ -8,7 +8,7 @@ from checks import check, open_both_pages, replay_of_backup
 from incident import DurableClaim, HttpClaim, RedisLock
 from pykit import wait_for
 from team_checks import small_cluster
-from workload import POOL, SPECIAL_CHARACTERS, TTL_MS, wait
+from workload import POOL, SPECIAL_CHARACTERS, TTL_MS, hold, release, wait
 
 
 def names(ui):
@@ -66,6 +66,39 @@ def held_locks_follow_all_kinds_of_claims_in_a_fleet(env):
         for claim in claims:
             claim.release()
         wait_until_equal([], lambda: names(ui))
+
+
+@check
+def durable_lock_shows_when_it_expires(env):
+    def leases(ui, table):
+        texts = ui.page.locator(f"{table} [data-header=Lease]").all_text_contents()
+        return sorted(re.sub(r"(2\d|30) min( \d+ s)?$", "half an hour", text) for text in texts)
+
+    hold(env.sidecar_2, "pipeline-that-deploys-to-prod", "deploy/prod", durable=True, ttl_ms=1_800_000)
+    hold(env.sidecar_2, "deploy-by-hand", "deploy/test")
+    for _, ui in open_both_pages(env):
+        search(ui, "deploy/")
+        wait_until_equal(["", "durable, expires in half an hour"], lambda ui=ui: leases(ui, "#held-locks"))
+        ui.select_lock(f"{ui.prefix}deploy/prod")
+        wait_until_equal(["durable, expires in half an hour"], lambda ui=ui: leases(ui, "#lock-holders"))
+        assert "(durable, expires in " in ui.text("#lock-summary"), ui.text("#lock-summary")
+        ui.replace_fields(expires_in_ms=None)
+        wait_until_equal(["durable"], lambda ui=ui: leases(ui, "#lock-holders"))
+    release(env.sidecar_2, "pipeline-that-deploys-to-prod", "deploy-by-hand")
+
+
+@check
+def break_frees_a_durable_lock_only_with_force(env):
+    hold(env.sidecar_2, "pipeline-that-has-crashed", "migration", durable=True)
+    with open_page(env.browser, env.sidecar_1, "#view=operations&break=migration") as ui:
+        for force, holders in ((False, 1), (True, 0)):
+            ui.page.locator("#break").click()
+            assert re.search("durable claim .* without force it keeps the lock until its lease ends", ui.text("#break-dialog"))
+            ui.page.locator("#break-reason").fill("the pipeline is dead")
+            ui.page.locator("#break-force").set_checked(force)
+            ui.page.locator("#break-dialog [type=submit]").click()
+            ui.page.locator("#break-dialog").wait_for(state="hidden")
+            assert len(env.sidecar_1.read("/v1/locks/migration")["holders"]) == holders
 
 
 @check

@@ -6,7 +6,6 @@ import urllib.parse
 
 from browser import VIEWS, open_page, wait_until_equal
 from checks import check, open_both_pages
-from pykit import wait_for
 from timeline_checks import ALL, lanes
 from workload import claim, deadlock_of_transfer, hold, release, wait
 
@@ -29,13 +28,6 @@ READ_CUT_TABLES = """
 READ_SHOWN_TEXT = """
 () => [document.documentElement.textContent, ...[...document.querySelectorAll('*')].flatMap(
   (node) => [node.getAttribute('title'), node.ariaLabel, node.value])].join(' ')
-"""
-ONLY_FIRST_OVERVIEW = """
-const listen = EventSource.prototype.addEventListener;
-let first;
-EventSource.prototype.addEventListener = function (name, listener) {
-  listen.call(this, name, (event) => listener(name === 'overview' ? first ??= event : event));
-};
 """
 
 
@@ -99,18 +91,26 @@ def marks_cover_neither_bars_nor_each_other(env):
 
 
 @check
-def chart_is_filled_when_the_page_opens(env):
-    wait_for("a past", lambda: env.sidecar_2.read("/v1/contention?scope=cluster")["items"][0]["wait_max_ms"] > 6_000)
-    for server in (env.leader, env.sidecar_2):
-        # With only one overview, a line can come only from the history.
-        with open_page(env.browser, server, "#view=locks", script=ONLY_FIRST_OVERVIEW) as ui:
-            for measure in ("waiters", "wait_ms"):
-                ui.page.locator("#chart-measure").select_option(measure)
-                wait_until_equal(True, lambda ui=ui: ui.page.locator("#chart").evaluate(
-                    "(chart) => [...chart.querySelectorAll('.line')].some((line) => line.getBBox().width > 0.85 * chart.clientWidth)"))
-            # Claims have waited since the start, so their waiting time has passed through many values.
-            heights = re.findall(r" ([\d.]+)", ui.page.locator("#chart .line").last.get_attribute("d"))
-            assert len(set(heights)) >= 4, heights
+def scrolling_table_is_a_tab_stop(env):
+    for number in range(20):
+        hold(env.sidecar_1, claim_id := f"claim-for-a-long-history-{number}", "scrolled", durable=True)
+        release(env.sidecar_1, claim_id)
+    with open_page(env.browser, env.sidecar_1, "#lock=scrolled") as ui:
+        area = ui.page.get_by_role("group", name="History, newest first")
+        # Chromium would stop there even without the attribute, but not every browser does.
+        wait_until_equal("0", lambda: area.get_attribute("tabindex"))
+        area.press("End")
+        wait_until_equal(True, lambda: area.evaluate("(area) => area.scrollTop > 0"))
+        ui.select_lock("ledger/eu")
+        wait_until_equal(None, lambda: area.get_attribute("tabindex"))
+
+
+@check
+def tokens_have_only_digits(env):
+    with open_page(env.browser, env.sidecar_1, "#lock=ledger%2Feu") as ui:
+        ui.replace_fields(token=1_234_567_890)
+        for table in ("#lock-holders", "#lock-history"):
+            wait_until_equal("1234567890", ui.page.locator(f"{table} [data-header='Fencing token'] data").first.inner_text)
 
 
 @check

@@ -2,9 +2,11 @@
 
 import concurrent.futures
 import contextlib
+import datetime
 import http.client
 import functools
 import json
+import pathlib
 import re
 import subprocess
 import time
@@ -13,7 +15,7 @@ import urllib.parse
 from browser import open_page, wait_until_equal
 from checks import check, disruptive_check, replay_of_backup
 from incident import CART, CART_GRANTS, ORDER, REFUSED_TRIES, STOCK, TRACE_URL
-from pykit import lock_path
+from pykit import ROOT, lock_path
 from pykit.production import NAME_PREFIX
 from workload import hold, release
 
@@ -50,6 +52,19 @@ DELAY_HISTORY = """
     if (window.delayed && /source=table/.test(url) && !/cluster=/.test(url)) await new Promise((go) => window.delayed.push(go));
     return response;
   };
+}
+"""
+# `namedBy` is the field of a claim that gets the name of its party. The fields of lower rank differ from hold to hold.
+FIND_BLOCKER = """
+async ([{wait: [start, end], holds}, namedBy]) => {
+  const {counterparts, findBlocker} = await import('/ui/timeline/lanes.js');
+  const claimOf = (id, name) => ({claim_id: id, identity: id, owner: `owner-${id}`, ...{
+    service: {app: {service: name, program: id}}, program: {app: {program: name}}, owner: {owner: name}, sidecar: {identity: name, owner: id},
+  }[namedBy]});
+  const wait = {kind: 'wait', start, end};
+  const spans = holds.map(({id, service, from, to}) => ({kind: 'hold', claim: claimOf(id, service), start: from, end: to > end ? Infinity : to}));
+  const found = findBlocker(wait, counterparts(wait, spans, end), end);
+  return found ? [found.span.claim.claim_id, found.ms, found.serviceMs] : [null, 0, 0];
 }
 """
 
@@ -108,6 +123,7 @@ def selected_wait_names_its_blocker_and_can_be_shared(env):
         assert waiter[:3] == ["Waiter", "checkout", wait["waited_ms"]], (waiter, wait)
         assert blocker[:2] == ["Blocked by", "billing · month-end"], blocker
         assert blocker[5] == "invoices.py[4242] MainThread at invoices.py:88", blocker
+        assert re.fullmatch("billing held the lock for .+ of this wait, in 1 hold.", ui.text("#timeline-blocker"))
         assert ui.page.locator(".lane[data-key^=billing] .bar.hold.related").count() == 1
         # The second waiter adds to what the blocker has caused.
         assert {name: ms for name, ms, _ in ranking(ui)}["billing"] > blocker[2], ranking(ui)
@@ -122,6 +138,34 @@ def selected_wait_names_its_blocker_and_can_be_shared(env):
         fragment = ui.fragment()
     with open_page(env.browser, incident.a, fragment) as ui:
         wait_until_equal(rows, lambda: ui.rows("#timeline-details"))
+
+
+@check
+def blocker_follows_the_rule_of_the_servers(env):
+    with open_page(env.browser, env.sidecar_1) as ui:
+        for case in json.loads(pathlib.Path(ROOT, "tests/component/blame_cases.json").read_text()):
+            for named_by in ("service", "program", "owner", "sidecar"):
+                found = ui.page.evaluate(FIND_BLOCKER, [case, named_by])
+                assert found == [case["blocker"], case["blocked_ms"], case["party_ms"]], (case["name"], named_by, found)
+
+
+@check
+def selected_wait_names_the_service_that_took_most_of_it(env):
+    """The history is made up, so that the times are exact: `report` has the first and longest hold, but `mail` holds longer in all."""
+    began = datetime.datetime.now(datetime.UTC) - datetime.timedelta(seconds=20)
+    events = [(0, "report-1", "granted"), (1, "checkout-1", "queued"), (5, "report-1", "ended"), (5, "mail-1", "granted"),
+              (7.5, "mail-1", "ended"), (7.5, "mail-2", "granted"), (11, "mail-2", "ended"), (11, "checkout-1", "left")]
+    items = [{"revision": number, "log_index": number, "time": (began + datetime.timedelta(seconds=at)).isoformat(), "event": event,
+              "claim_id": claim_id, "owner": claim_id, "identity": "pod", "app": {"service": claim_id[:-2]}, "cause": "released",
+              "locks": [{"name": "blamed"}]} for number, (at, claim_id, event) in enumerate(events, 2)]
+    with open_page(env.browser, env.sidecar_1) as ui:
+        ui.page.route(re.compile("source=table.*prefix=blamed"), lambda route: route.fulfill(json={"items": items}))
+        ui.select_lock("blamed")
+        click_bar(ui, "blamed", "checkout", "wait")
+        rows = [row[1:3] for row in ui.rows("#timeline-details")]
+        assert rows == [["checkout", 10_000], ["mail", 3_500], ["report", 4_000], ["mail", 2_500]], rows
+        text = " ".join(ui.text("#timeline-blocker").split())
+        assert text == "mail held the lock for 6.0 s (60 %) of this wait, in 2 holds. The one listed first took 3.5 s (35 %).", text
 
 
 @check

@@ -9,7 +9,7 @@ from incident import ORDER, RedisLock
 from pykit import lock_path, wait_for
 from team_checks import small_cluster
 from timeline_checks import ALL, click_bar, lanes, ranking, url_state
-from workload import NIGHTLY, claim, hold, release, wait
+from workload import NIGHTLY, SPECIAL_CHARACTERS, claim, hold, release, wait
 
 
 def assert_view(ui, view):
@@ -48,6 +48,45 @@ def view_reads_its_data_only_when_it_is_shown(env):
         ui.page.locator("#pause").click()
         ui.show("locks")
         wait_until_equal(True, lambda: NIGHTLY in ui.text("#held-locks") and NIGHTLY in ui.text("#contention-table"))
+
+
+@check
+def view_of_locks_has_two_tables_and_reads_no_history(env):
+    with open_page(env.browser, env.sidecar_1, "#view=locks&last=1h&prefix=ledger") as ui:
+        wait_until_equal(["Held locks", "Most contended locks"], ui.page.locator("table:visible caption").all_text_contents)
+        assert ui.page.locator("main svg:visible").count() == 0
+        assert not [url for url in ui.requests if "/v1/history" in url], ui.requests
+
+
+@check
+def search_for_a_free_name_links_to_the_prefix(env):
+    with open_page(env.browser, env.sidecar_1) as ui:
+        for prefix, locks in (("ledger", ["ledger/eu", "ledger/us"]), (SPECIAL_CHARACTERS[:-1], [SPECIAL_CHARACTERS])):
+            ui.select_lock(prefix)
+            ui.page.locator("#lock-prefix a", has_text=prefix).click()
+            wait_until_equal(locks, lambda: sorted(lanes(ui)))
+        ui.select_lock("ledger/eu")
+        ui.page.locator("#lock-holders tbody tr").wait_for()
+        assert not ui.page.locator("#lock-prefix").is_visible()
+
+
+@check
+def inversion_shows_the_rarer_order(env):
+    def take(times, service, *locks):
+        for _ in range(times):
+            ids = [hold(env.sidecar_1, uuid.uuid4().hex, lock, owner=service, durable=True)["claim_id"] for lock in locks]
+            release(env.sidecar_1, *ids)
+
+    def assert_shown(pattern):
+        wait_for(pattern, lambda: ui.text("#inversions"), lambda text: re.search(pattern, text))
+
+    # The usual order closes the cycle.
+    take(1, "refund", "seats/1", "fares/1")
+    take(3, "booking", "fares/1", "seats/1")
+    with open_page(env.browser, env.sidecar_1, "#view=deadlocks") as ui:
+        assert_shown(r"rarer order is shop/seats → shop/fares \(1 time, against 3\)\. Example: refund .* took fares/1")
+        take(3, "refund", "seats/1", "fares/1")
+        assert_shown(r"rarer order is shop/fares → shop/seats \(3 times, against 4\)\. Example: booking .* took seats/1")
 
 
 @check
@@ -153,8 +192,7 @@ def standby_is_not_contention(env):
             wait_until_equal(2, ui.page.locator("[data-key=scheduler] .bar.hold").count)
             assert sorted(row[0] for row in ranking(ui)) == contended, ranking(ui)
             ui.show("locks")
-            for selector in ("#contention-table", "#chart-legend"):
-                wait_until_equal(contended, lambda selector=selector: links(selector))
+            wait_until_equal(contended, lambda: links("#contention-table"))
             wait_until_equal(3, lambda: ui.text("#held-table").count("1 on standby"))
 
 

@@ -3,7 +3,7 @@
 import { getCached } from '../api.js';
 import { isCandidate, nameElement, processText, traceElement } from '../claim-names.js';
 import { el, setText } from '../dom.js';
-import { durationElement, formatInteger, integerElement, pluralize } from '../format.js';
+import { durationElement, formatInteger, integerElement, leaseText, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
 import { fromInert } from '../inert-text.js';
 import { lockLink } from '../selected-lock.js';
@@ -13,7 +13,7 @@ import { createStatusLine } from './status-line.js';
 
 /**
  * @typedef {{name: string, mode: string, holder: import('../claim-names.js').Claim, holder_count: number, held_ms?: number,
- *   waiters: number, delegated: boolean, hasOnlyStandbys?: boolean}} HeldLock
+ *   waiters: number, delegated: boolean, durable?: boolean, expires_in_ms?: number, hasOnlyStandbys?: boolean}} HeldLock
  * @typedef {{lock: string, waiter: import('../claim-names.js').Claim}} Wait
  * @typedef {{items: HeldLock[], total: number, truncated: boolean}} HeldLocks
  */
@@ -33,6 +33,7 @@ const COLUMNS = [
   { header: 'Mode', value: ({ mode }) => mode },
   { header: 'Held for', value: (lock) => (lock.delegated ? '' : durationElement(lock.held_ms)), numeric: true, sort: 'age' },
   { header: 'Waiters', value: waitersElement, numeric: true, sort: 'waiters' },
+  { header: 'Lease', value: leaseText },
   { header: 'Trace', value: ({ holder, delegated }) => (delegated ? '' : traceElement(holder.trace_id)) },
 ];
 

@@ -2,7 +2,7 @@
 
 import { claimName, joinNames, nameElement } from '../claim-names.js';
 import { byId, el, setText, updateChildren } from '../dom.js';
-import { integerElement, pluralize } from '../format.js';
+import { formatInteger, integerElement, pluralize } from '../format.js';
 import { drawGraph } from '../graph.js';
 import { identityElement, splitIdentity } from '../identity.js';
 import { lockLink } from '../selected-lock.js';
@@ -25,7 +25,7 @@ export function createLockOrderPanel() {
       byId('lock-order-empty').hidden = !isEmpty;
       byId('lock-order-content').hidden = isEmpty;
       drawOrderGraph(edges.slice(0, DRAWN_EDGES_MAX), order.declared.slice(0, DRAWN_EDGES_MAX));
-      updateInversions(order.inversions);
+      updateInversions(order.inversions, order.items);
       table.update(edges);
       setText(byId('lock-order-count'), pluralize(edges.length, 'edge'));
     },
@@ -63,15 +63,42 @@ function drawOrderGraph(items, declared) {
   drawGraph(byId('lock-order-svg'), nodes, [...edges, ...declaredEdges]);
 }
 
-function updateInversions(inversions) {
+/**
+ * @typedef {{before: string, after: string, count: number,
+ *   sample: import('../claim-names.js').Claim & {held: string, taken: string}}} Edge
+ * @typedef {Pick<Edge, 'count' | 'sample'> & {classes: string[]}} Inversion
+ */
+
+/**
+ * @param {Inversion[]} inversions
+ * @param {Edge[]} edges
+ */
+function updateInversions(inversions, edges) {
   const create = () => el('li', {}, el('strong', { class: 'bad' }), el('span'));
   const keyOf = ({ classes }) => classes.join('\n');
-  updateChildren(byId('inversions'), inversions, keyOf, create, (item, { classes, count, sample }) => {
+  updateChildren(byId('inversions'), inversions, keyOf, create, (item, inversion) => {
+    const { classes } = inversion;
+    const [{ before, after, count, sample }, next] = ordersOf(inversion, edges);
     const { identity, taken, held } = sample;
     setText(item.firstChild, [...classes, classes[0]].join(' → '));
+    const order = next?.count > count
+      ? `The rarer order is ${before} → ${after} (${pluralize(count, 'time')}, against ${formatInteger(next.count)})`
+      : `The order ${before} → ${after} occurred ${pluralize(count, 'time')}`;
     const example = `${joinNames([claimName(sample), splitIdentity(identity).pod])} took ${taken} while it held ${held}`;
-    setText(item.lastChild, ` (${pluralize(count, 'time')}). Example: ${example}.`);
+    setText(item.lastChild, `. ${order}. Example: ${example}.`);
   });
+}
+
+/**
+ * The orders of a cycle, the rarest first, which is probably the mistake. The order that closed the cycle can be the usual one.
+ * @param {Inversion} inversion
+ * @param {Edge[]} edges
+ * @returns {Edge[]}
+ */
+function ordersOf({ classes, count, sample }, edges) {
+  const [closing, ...others] = classes.map((before, index) => ({ before, after: classes[(index + 1) % classes.length] }));
+  const known = others.flatMap(({ before, after }) => edges.find((edge) => edge.before === before && edge.after === after) ?? []);
+  return [{ ...closing, count, sample }, ...known].sort((a, b) => a.count - b.count);
 }
 
 function createEdgeTable() {

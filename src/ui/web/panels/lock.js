@@ -3,7 +3,7 @@
 import { getCached, lockPath } from '../api.js';
 import { claimName, isCandidate, nameElement, processText, traceElement, withoutIds } from '../claim-names.js';
 import { byId, el, setText } from '../dom.js';
-import { durationElement, formatTime, integerElement, pluralize } from '../format.js';
+import { durationElement, formatTime, integerElement, leaseText, pluralize, tokenElement } from '../format.js';
 import { identityElement } from '../identity.js';
 import { readLockHistory } from '../lock-history.js';
 import { selectedLock } from '../selected-lock.js';
@@ -71,6 +71,8 @@ export function createLockPanel() {
     setText(byId('lock-title'), `Lock ${lock}`);
     byId('lock-title').focus({ preventScroll: true });
     byId('lock-break').href = `#view=operations&break=${encodeURIComponent(lock)}`;
+    byId('lock-prefix').querySelector('a').href = `#prefix=${encodeURIComponent(lock)}`;
+    setText(byId('lock-prefix').querySelector('code'), lock);
     statusLine.clear();
     historyLine.clear();
     redraw();
@@ -95,6 +97,8 @@ function showState(explanation, tables) {
   byId('lock').querySelector('.body').hidden = explanation === undefined;
   setText(byId('lock-state'), state);
   byId('lock-state').dataset.state = state;
+  // A search for `orders` finds a free lock, even while `orders/42` is contended.
+  byId('lock-prefix').hidden = state !== 'free';
   // A node of an earlier release says "without history" after it has searched only its newest records.
   const summary = why.replace(/^free, without history/, 'free');
   const isUnreported = holders.some(({ delegated }) => delegated);
@@ -120,8 +124,9 @@ function createHoldersTable() {
     { header: 'Sidecar', value: (holder) => identityElement(holder.identity) },
     { header: 'Process', value: ofClaim(processText) },
     { header: 'Mode', value: modeText },
-    { header: 'Fencing token', value: ofClaim((holder) => integerElement(holder.token)), numeric: true },
+    { header: 'Fencing token', value: ofClaim((holder) => tokenElement(holder.token)), numeric: true },
     { header: 'Held for', value: ofClaim((holder) => durationElement(holder.held_ms)), numeric: true },
+    { header: 'Lease', value: leaseText },
     { header: 'State', value: holderState },
     { header: 'Value and metadata', value: ofClaim(appData) },
   ], claimKey, 'No claim holds this lock.');
@@ -143,7 +148,7 @@ function createHistoryTable() {
     { header: 'Event', value: ({ event, cause }) => (cause ? `${event}: ${cause}` : event) },
     ...claimColumns.slice(0, -1),
     { header: 'Call site', value: (entry) => entry.app?.call_site },
-    { header: 'Fencing token', value: (entry) => integerElement(tokenOf(entry)), numeric: true },
+    { header: 'Fencing token', value: (entry) => tokenElement(tokenOf(entry)), numeric: true },
     { header: 'Waited', value: (entry) => durationElement(entry.waited_ms), numeric: true },
     { header: 'Held', value: (entry) => durationElement(entry.held_ms), numeric: true },
     { header: 'Note', value: (entry) => entry.note },

@@ -1,11 +1,11 @@
 // Says in words what the selected span is, and who blocked it or waited for it.
 
 import { areIdsShown, processText, traceElement } from '../claim-names.js';
-import { el } from '../dom.js';
+import { el, setText } from '../dom.js';
 import { formatDuration, formatTime, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
 import { createTable } from '../table.js';
-import { partyOf } from './lanes.js';
+import { findBlocker, partyOf } from './lanes.js';
 import { isBlocked, isStandby, spanId } from './spans.js';
 
 /**
@@ -62,6 +62,19 @@ export function describeSpan(span, now) {
   return `${name} waited ${time} for ${lock}, then ${cause ? ending : 'got it'}.`;
 }
 
+/**
+ * Empty if the wait took no time, or began before the loaded records.
+ * @param {import('./lanes.js').Blocker} blocker
+ * @param {number} waited
+ */
+function describeBlocker({ span, ms, service, serviceMs, holds }, waited) {
+  if (ms === 0 || !Number.isFinite(waited)) return '';
+  const share = (/** @type {number} */ part) => `${formatDuration(part)} (${Math.round((100 * part) / waited)}\u00a0%)`;
+  if (span.kind === 'counted') return `The sidecar ${service} granted the lock by itself for ${share(serviceMs)} of this wait.`;
+  const total = `${service} held the lock for ${share(serviceMs)} of this wait, in ${pluralize(holds, 'hold')}.`;
+  return holds === 1 ? total : `${total} The one listed first took ${share(ms)}.`;
+}
+
 /** @param {Element} parent */
 export function createDetails(parent) {
   // The claim of a counted stretch is only the first of many.
@@ -79,17 +92,21 @@ export function createDetails(parent) {
   ];
   const table = createTable('The selected claim and its counterparts', columns, (/** @type {Row} */ row) => spanId(row.span));
   const remark = el('p', { class: 'muted' });
-  parent.append(table.element, remark);
+  const blame = el('p', { id: 'timeline-blocker' });
+  parent.append(blame, table.element, remark);
 
   /** @type {(selected: Span, others: {span: Span, ms: number}[], now: number) => void} */
   return (selected, others, now) => {
     const [own, role] = isStandby(selected) ? ['Standby', 'Leader'] : isBlocked(selected) ? ['Waiter', 'Blocked by'] : ['Holder', 'Kept waiting'];
-    const shown = others.slice(0, COUNTERPARTS_MAX).map((other) => ({ ...other, role: isStandby(other.span) ? 'Standby' : role }));
+    const blocker = isBlocked(selected) ? findBlocker(selected, others, now) : undefined;
+    setText(blame, blocker && !isStandby(selected) ? describeBlocker(blocker, durationOf(selected, now)) : '');
+    const ordered = blocker ? [blocker, ...others.filter(({ span }) => span !== blocker.span)] : others;
+    const shown = ordered.slice(0, COUNTERPARTS_MAX).map((other) => ({ ...other, role: isStandby(other.span) ? 'Standby' : role }));
     table.update([{ role: own, span: selected, ms: durationOf(selected, now) }, ...shown]);
     const alone = isBlocked(selected)
       ? 'The loaded records have no holder for this time. A lock-delay, or another lock of the claim, may have blocked it.'
       : 'Nobody waited.';
     const more = others.length - shown.length;
-    remark.textContent = others.length === 0 ? alone : more > 0 ? `And ${pluralize(more, 'shorter one')}.` : '';
+    remark.textContent = others.length === 0 ? alone : more > 0 ? `And ${pluralize(more, 'other')}.` : '';
   };
 }

@@ -66,16 +66,6 @@ export class HistoryFeed {
     return [...this.#logs.values()].filter((log) => log.source === source).map((log) => [...log.items.values()]);
   }
 
-  /** Since when the records are complete, which can be before `since`. NaN if that is unknown. */
-  async oldestTime() {
-    const path = `/v1/history?limit=1&prefix=${encodeURIComponent(this.prefix)}&after_revision=`;
-    const firstAfter = (/** @type {number} */ revision) => get(path + revision, this.#aborter.signal).catch(() => undefined);
-    let page = this.isTruncated ? undefined : await firstAfter(1);
-    // A quiet team can have records that are older than those which a busy team has lost.
-    if (page?.dropped_up_to) page = await firstAfter(page.dropped_up_to);
-    return Date.parse(page?.items[0]?.time ?? this.items('table')[0]?.[0]?.time);
-  }
-
   close() {
     this.#aborter.abort();
   }

@@ -14,6 +14,8 @@ import { isBlocked, isStandby, markOf } from './spans.js';
  *   blame: Map<Span, Blame>}} LockGroup
  * @typedef {Blame & {key: string, name: string, spans: Span[], locks: string[], sidecars: number}} Rank a service, and the
  *   holds with which it made others wait
+ * @typedef {{span: Span, ms: number, service: string, serviceMs: number, holds: number}} Blocker a hold and its part of a
+ *   wait, and the part that all holds of its service took
  */
 
 const LANES_MAX = 12;
@@ -118,6 +120,40 @@ export function counterparts(selected, spans, now) {
     // Durations are measured elsewhere than times, and a part must not look longer than the whole.
     .map(({ span, ms }) => ({ span, ms: Math.min(ms, span.duration ?? ms, selected.duration ?? ms) }))
     .sort((a, b) => b.ms - a.ms || 0);
+}
+
+/**
+ * Finds the service that held the lock for the greatest part of a wait, and its hold with the greatest overlap. On a tie,
+ * the longer single overlap decides. The servers follow the same rule: see tests/component/blame_cases.json.
+ * @param {Span} wait
+ * @param {{span: Span, ms: number}[]} holds the result of `counterparts`
+ * @param {number} now
+ * @returns {Blocker | undefined}
+ */
+export function findBlocker(wait, holds, now) {
+  const range = { from: wait.start, to: Math.min(wait.end, now) };
+  const blockers = [...Map.groupBy(holds, ({ span }) => serviceOf(span).key).values()].map((own) => ({
+    ...own[0],
+    service: serviceOf(own[0].span).name,
+    // As in `counterparts`, measured durations limit what the times say.
+    serviceMs: Math.min(coveredTime(own.map(({ span }) => span), range), sum(own.map(({ ms }) => ms)), wait.duration ?? Infinity),
+    holds: own.length,
+  }));
+  return blockers.sort((a, b) => b.serviceMs - a.serviceMs || b.ms - a.ms || 0)[0];
+}
+
+/**
+ * The milliseconds of the range that at least one span covers.
+ * @param {Span[]} spans
+ * @param {Range} range
+ */
+function coveredTime(spans, { from, to }) {
+  let [covered, reached] = [0, from];
+  for (const span of spans.toSorted((a, b) => a.start - b.start || 0)) {
+    covered += Math.max(0, overlap(span, { from: reached, to }));
+    reached = Math.max(reached, span.end);
+  }
+  return covered;
 }
 
 /**

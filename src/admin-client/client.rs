@@ -523,7 +523,7 @@ impl Client {
         let text = format!("no answer from the {kind} at {address}: {reason}");
         let advice = connection_advice::for_tls_failure(&text).or(match kind {
             ServerKind::Sidecar if address == SIDECAR_URL_DEFAULT => {
-                Some("name a sidecar with --url or SIDELOCK_URL")
+                Some("name a sidecar with --url or SIDELOCK_URL, or start one for development with `sidelock dev`")
             }
             ServerKind::Core if address.ends_with("//127.0.0.1:5627") => {
                 Some("name a node with --core-url or SIDELOCK_CORE_URL")

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
+use axum::http::Uri;
 use axum::routing::{any, get, post};
 
 use super::context::{AppState, Config};
@@ -81,7 +82,12 @@ fn api_routes() -> Vec<Route<AppState>> {
     ]
 }
 
-async fn path_not_found() -> Problem {
-    let detail = "this path does not exist; in the name of a lock, write a slash as %2F";
+async fn path_not_found(uri: Uri) -> Problem {
+    let detail = match uri.path().starts_with("/v1/locks/") {
+        true => "this path does not exist; in the name of a lock, write a slash as %2F",
+        false => {
+            "this path does not exist; /docs lists the paths of the API, and the probes are /livez and /readyz"
+        }
+    };
     Problem::new(ProblemCode::NotFound, detail)
 }

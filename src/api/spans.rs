@@ -3,17 +3,20 @@
 use std::cell::Cell;
 use std::io::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, Method, Uri};
 use axum::response::Response;
 use opentelemetry::propagation::Extractor;
 
+use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimView, Sampling, TraceContext,
 };
 use sidelock_table::claim::ClaimSummary;
 use sidelock_table::id::{ClaimId, OwnerId};
+use sidelock_telemetry::blame::Blame;
 use sidelock_telemetry::names;
 use sidelock_telemetry::spans::propagation;
 use sidelock_telemetry::spans::traces::{self, PendingSpan, SpanHandle};
@@ -116,12 +119,14 @@ impl RequestTrace {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LostClaims;
 
-/// Whether a timer sends such requests: renewals, and the reads and streams of client packages, commands and the web page.
-/// One held lock would start 39,000 traces a day.
+/// Whether a request without a parent starts no trace unless it fails: renewals, releases and reads. The app's sampler has not
+/// decided about these, and `lock.hold` shows a release already. Claims and the actions of operators start traces.
 fn is_routine(method: &Method, route: &str) -> bool {
     match route {
-        "/v1/claims/{claim_id}/renew" | "/v1/clients/{client_id}/renew" => true,
-        "/v1/locks/{name}" => false,
+        "/v1/claims/{claim_id}/renew"
+        | "/v1/clients/{client_id}/renew"
+        | "/v1/locks/{name}/verify" => true,
+        "/v1/claims/{claim_id}" => method != Method::PUT,
         _ => method.is_safe(),
     }
 }
@@ -191,12 +196,22 @@ pub(super) struct ClaimSpan {
     is_id_secret: Cell<bool>,
     /// The name that the cluster has given a durable claim. The span `lock.hold` has it too.
     shown_id: Cell<Option<ClaimId>>,
+    /// `None` unless the span is recorded.
+    began_at: Option<Instant>,
+    /// As the app was told. Otherwise the span measures it.
+    waited: Cell<Option<Duration>>,
 }
 
 /// Only the decision shows whether the id is in use by a durable claim, so the span gets it last.
 impl Drop for ClaimSpan {
     fn drop(&mut self) {
-        if self.span.is_recording() {
+        if let Some(began_at) = self.began_at {
+            let waited = self
+                .waited
+                .get()
+                .unwrap_or_else(|| BootClock.now().since(began_at));
+            self.span
+                .set_attribute(names::LOCK_WAIT_DURATION, waited.as_secs_f64());
             let shown = self.shown_id.take().map(|id| id.to_string());
             let id = shown.unwrap_or_else(|| self.redact(self.id.as_str()));
             self.span.set_attribute(names::LOCK_CLAIM_ID, id);
@@ -232,6 +247,8 @@ impl ClaimSpan {
             sampling: trace.sampling,
         };
         Self {
+            began_at: span.is_recording().then(|| BootClock.now()),
+            waited: Cell::new(None),
             span,
             context,
             id: id.clone(),
@@ -272,14 +289,13 @@ impl ClaimSpan {
         self.shown_id.set(view.shown_id.clone());
         self.span
             .set_attribute(names::LOCK_CACHED, view.granted_locally);
-        self.span
-            .set_attribute(names::LOCK_WAIT_DURATION, view.waited.as_secs_f64());
+        self.waited.set(Some(view.waited));
         self.span
             .set_attribute(names::LOCK_CONTENDED, view.queue_entry.is_some());
         if let Some(entry) = &view.queue_entry {
             self.span
                 .set_attribute(names::LOCK_QUEUE_POSITION, i64::from(entry.claims_ahead));
-            self.link_blocker(entry.blocked_by.as_ref());
+            self.link_blocker(entry.blame.as_deref(), entry.first_blocker.as_deref());
         }
     }
 
@@ -287,12 +303,13 @@ impl ClaimSpan {
         let problem = Problem::from(error.clone());
         self.span
             .set_attribute(names::LOCK_OUTCOME, problem.code().as_str());
+
         match error {
             ClaimError::Held(contention) | ClaimError::WaitTimeout { contention, .. } => {
                 self.span.set_attribute(names::LOCK_CONTENDED, true);
                 self.span
                     .set_attribute(names::LOCK_QUEUE_WAITERS, i64::from(contention.waiters));
-                self.link_blocker(contention.holder.as_deref());
+                self.link_blocker(contention.blame.as_deref(), contention.holder.as_deref());
             }
             ClaimError::Unavailable(_) | ClaimError::Jeopardy(_) => {
                 self.span.set_error(self.redact(problem.detail()));
@@ -319,10 +336,11 @@ impl ClaimSpan {
         }
     }
 
-    /// Links the span to the span of a claim that blocks this one.
-    fn link_blocker(&self, blocker: Option<&ClaimSummary>) {
-        if let Some(blocker) = blocker {
-            self.span.set_blocker(blocker);
+    /// Names the claim to blame for a wait, or else one that is in the way now.
+    fn link_blocker(&self, blame: Option<&Blame>, holder: Option<&ClaimSummary>) {
+        if let Some(blocker) = blame.map(|it| &it.hold.claim).or(holder) {
+            self.span
+                .set_blocker(blocker, blame.map(|it| it.blocked_for));
         }
     }
 }

@@ -95,7 +95,7 @@ pub async fn run_acquire(args: AcquireArgs) -> CommandResult {
             is_durable: true,
         };
         let Some(lock) = acquire(&client, &spec, &mut id).await? else {
-            return Ok(args.claim.conflict_exit_code);
+            return Ok(args.claim.conflict_exit_code());
         };
         let printed = print_claim(&client, &lock.claim_id, args.json).await;
         if printed.is_err() {

@@ -15,8 +15,8 @@ use sidelock_table::id::{ClaimRef, LockName, SessionId};
 
 /// So many claims in a row earn a delegation. With two, a fifth of the claims of four equal pods would wait for a recall.
 const CLAIMS_IN_A_ROW: u64 = 3;
-/// After a write, readers need a longer run, because the next writer has to wait for all their sidecars.
-const READS_AFTER_WRITE: u64 = 16;
+/// After an exclusive claim, shared ones need a longer run, because the next exclusive one has to wait for all their sidecars.
+const SHARED_AFTER_EXCLUSIVE: u64 = 16;
 /// Locks in each of the two maps, which take 3 MiB together.
 const LOCKS_MAX: usize = 16_384;
 
@@ -35,8 +35,8 @@ struct LockUsage {
     /// Grows with each claim of the main user, and falls by over a half with each other claim. If it fell to zero, a pod that
     /// makes nine claims in ten would grant only two thirds locally.
     score: u64,
-    /// After so many more reads, the lock counts as only read.
-    reads_needed: u64,
+    /// After so many more shared claims, the lock counts as only shared.
+    shared_needed: u64,
 }
 
 impl DelegationRule {
@@ -95,15 +95,15 @@ impl DelegationRule {
     ) -> u64 {
         let (usage, waiters) = self.usage(now, table, &wanted.name);
         // Like readers, the users of a semaphore do not disturb each other while permits are left.
-        let is_read = wanted.mode != Mode::Exclusive && table.is_grantable_now(wanted);
-        usage.count(Some(session), is_read, 1);
+        let is_shared = wanted.mode != Mode::Exclusive && table.is_grantable_now(wanted);
+        usage.count(Some(session), is_shared, 1);
         let is_main_user = usage.main_user == Some(session) && wanted.mode.limit().is_none();
         // Claims that still wait prove nothing: several pods can fill a queue in runs.
         let as_main_user = (CLAIMS_IN_A_ROW + waiters).saturating_sub(usage.score);
         match is_main_user {
             _ if mutants::is_active(Mutant::UnearnedDelegation) => 0,
-            true => as_main_user.min(usage.reads_needed),
-            false => usage.reads_needed,
+            true => as_main_user.min(usage.shared_needed),
+            false => usage.shared_needed,
         }
     }
 
@@ -126,12 +126,12 @@ impl DelegationRule {
         let delegation = table.claim(ClaimRef { session, seq });
         if let Some(lock) = delegation.and_then(|it| it.locks.first()) {
             let (usage, waiters) = self.usage(now, table, &lock.name);
-            let is_read = lock.mode != Mode::Exclusive;
+            let is_shared = lock.mode != Mode::Exclusive;
             match returned.grant_count {
-                0 if waiters == 0 => usage.count(None, is_read, 0),
+                0 if waiters == 0 => usage.count(None, is_shared, 0),
                 // The waiter that has recalled it was counted already.
                 0 => {}
-                grants => usage.count(Some(session), is_read, grants),
+                grants => usage.count(Some(session), is_shared, grants),
             }
         }
     }
@@ -145,7 +145,7 @@ impl DelegationRule {
             used_at: now,
             main_user: None,
             score: 0,
-            reads_needed: CLAIMS_IN_A_ROW,
+            shared_needed: CLAIMS_IN_A_ROW,
         };
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name.as_str());
         let earlier = || self.older.get(&hash).copied().unwrap_or(unused);
@@ -160,10 +160,10 @@ impl DelegationRule {
 }
 
 impl LockUsage {
-    fn count(&mut self, user: Option<SessionId>, is_read: bool, claims: u64) {
-        self.reads_needed = match is_read {
-            true => self.reads_needed.saturating_sub(claims),
-            false => READS_AFTER_WRITE,
+    fn count(&mut self, user: Option<SessionId>, is_shared: bool, claims: u64) {
+        self.shared_needed = match is_shared {
+            true => self.shared_needed.saturating_sub(claims),
+            false => SHARED_AFTER_EXCLUSIVE,
         };
         if user.is_some() && user == self.main_user {
             self.score = self.score.saturating_add(claims);

@@ -7,6 +7,7 @@ pub mod history_retention;
 mod late_revisions;
 pub mod proposals;
 pub mod requests;
+mod slow_recalls;
 mod state;
 pub mod table_quota;
 pub mod table_times;

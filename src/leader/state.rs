@@ -7,6 +7,7 @@ use crate::delegation_rule::DelegationRule;
 use crate::history_retention::{HistoryRetention, HistoryTrimmer};
 use crate::proposals::next_entry::Proposals;
 use crate::proposals::proposal_queue::{EntryContents, ReplyReceiver};
+use crate::slow_recalls::SlowRecalls;
 use crate::table_quota::QuotaSetter;
 use crate::table_times::TableTimes;
 use sidelock_platform::clock::Instant;
@@ -64,6 +65,7 @@ pub struct Leader {
     hot_locks: HotLocks,
     delegation_pauses: DelegationPauses,
     delegation_rule: DelegationRule,
+    slow_recalls: SlowRecalls,
     history: HistoryTrimmer,
     quota: QuotaSetter,
     /// See [`sidelock_table::state::lock_table::Counters::clock_revision`].
@@ -91,6 +93,7 @@ impl Leader {
         let applied = self.times.applied();
         self.expiry.apply_effects(now, table, effects);
         self.hot_locks.apply_effects(now, table, effects);
+        self.slow_recalls.record(now, table, effects);
         self.leases.apply_effects(now, table, effects, applied);
         self.wait_limits
             .update(now, table, applied, |it| effects.contains(it));
@@ -126,12 +129,13 @@ impl Leader {
     }
 
     /// Queues the commands that are due. Ticks come even if nothing is due, because a late tick is how the leader notices a stall.
+    /// Returns events for the streams of sidecars.
     pub fn tick<R: ReplyReceiver + Default>(
         &mut self,
         now: Instant,
         role: Role,
         proposals: &mut Proposals<R>,
-    ) {
+    ) -> Vec<Effect> {
         self.role = role;
         let mut due = self.expiry.tick(now, role.serving_term);
         if role.serving_term.is_some() {
@@ -142,6 +146,7 @@ impl Leader {
             due.extend(self.due_clock_step(now));
         }
         proposals.tick(now, due, has_due_timers(&self.expiry, &self.leases));
+        self.slow_recalls.take_requests(now)
     }
 
     /// Once a minute, the command that logs how much time has passed. Only leases need it.

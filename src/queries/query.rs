@@ -8,7 +8,7 @@ use sidelock_table::Table;
 use sidelock_table::id::{LockName, Revision, SessionId};
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{
-    Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, PAGE_MAX,
+    Consistency, HistoryPage, HistoryQuery, HistorySource, HistoryView, HolderView, PAGE_MAX,
 };
 use sidelock_table::views::name_filter::NameFilter;
 use sidelock_wire::ITEM_BYTES_MAX;
@@ -143,6 +143,11 @@ pub trait QuerySource {
     /// A lower bound for the time since a revision.
     fn min_age(&self, revision: Revision) -> Duration;
 
+    /// As [`Self::min_age`], by the ages with which the node times leases. These survive a restart.
+    fn lease_age(&self, revision: Revision) -> Duration {
+        self.min_age(revision)
+    }
+
     /// The newest revision that is certainly older than `age`.
     fn newest_older_than(&self, source: HistorySource, age: Duration) -> Option<Revision>;
 
@@ -161,6 +166,16 @@ pub trait QuerySource {
 }
 
 impl dyn QuerySource + '_ {
+    pub(crate) fn fill_leases<'a>(
+        &self,
+        table: &Table,
+        holders: impl Iterator<Item = &'a mut HolderView>,
+    ) {
+        for holder in holders {
+            holder.lease_left_ms = table.lease_left_ms(holder.claim, |at| self.lease_age(at));
+        }
+    }
+
     pub(crate) fn read<R>(&self, read: impl Fn(&Table) -> R) -> R {
         let mut result = None;
         self.with_table(&mut |table| result = Some(read(table)));

@@ -12,6 +12,7 @@ use sidelock_platform::memory_budget::BudgetFull;
 use sidelock_table::claim::{ClaimSummary, WaitEdge};
 use sidelock_table::duration::millis;
 use sidelock_table::id::{ClaimId, LockName, OwnerId};
+use sidelock_views::lease::describe_lease;
 use sidelock_views::problem::{Problem, ProblemCode};
 use sidelock_views::waits::{ClaimSummaryBody, WaitEdgeBody, is_complete_cycle};
 
@@ -356,10 +357,16 @@ fn held_by(contention: &LockContention) -> Option<String> {
     let info = &holder.info;
     let is_stated = !info.owner.is_implicit() && info.owner != OwnerId::of(&info.claim_id);
     let names_app = info.app.as_ref().is_some_and(|app| !app.is_anonymous());
-    Some(match is_stated && names_app {
+    let name = match is_stated && names_app {
         true => format!("{} ({})", info.owner, party(holder)),
         false => party(holder),
-    })
+    };
+    Some(
+        match describe_lease(holder.claim.is_durable(), contention.lease_left.map(millis)) {
+            Some(lease) => format!("{name} ({lease})"),
+            None => name,
+        },
+    )
 }
 
 fn contention_advice(contention: &LockContention, otherwise: &'static str) -> &'static str {
@@ -381,10 +388,17 @@ fn contention_problem(code: ProblemCode, detail: String, contention: &LockConten
         ),
         None => problem,
     };
-    match &contention.holder {
-        Some(holder) => problem.with_extension("holder", json!(ClaimSummaryBody::from(&**holder))),
-        None => problem,
+    let Some(holder) = contention.holder.as_deref() else {
+        return problem;
+    };
+    let mut body = json!(ClaimSummaryBody::from(holder));
+    if holder.claim.is_durable() {
+        body["durable"] = true.into();
     }
+    if let Some(left) = contention.lease_left {
+        body["expires_in_ms"] = millis(left).into();
+    }
+    problem.with_extension("holder", body)
 }
 
 fn claim_state_problem(code: ProblemCode, detail: String, view: &ClaimView) -> Problem {
@@ -464,6 +478,8 @@ mod tests {
                 waiters: 0,
                 retry_after: RETRY_AFTER,
                 policy: None,
+                blame: None,
+                lease_left: None,
                 is_own_lock: false,
             };
             let held = Problem::from(ClaimError::Held(contention.clone()));
@@ -486,6 +502,8 @@ mod tests {
             waiters: 1,
             retry_after: Duration::from_secs(1),
             policy: None,
+            blame: None,
+            lease_left: None,
             is_own_lock: false,
         };
         let waited = Duration::from_nanos(502_140_499);

@@ -1,15 +1,19 @@
 //! The events of a step of the lock manager, for metrics and traces. No decision depends on it.
 
+use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::claims::claim::Claim;
 use super::claims::endings::EndTerms;
-use super::service::{ClaimError, ClaimReason, ClaimState, QueueEntry, TraceContext};
+use super::service::{ClaimError, ClaimReason, ClaimState, ClaimView, QueueEntry, TraceContext};
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, LockRequest, Mode};
 use sidelock_table::id::{ClaimId, LockName, OwnerId, Token};
-use sidelock_table::views::contention::FailedAttempts;
+use sidelock_table::views::contention::{FailedAttempts, ReportedHold};
+
+/// A repeated request about one of so many last losses of durable claims does not count again.
+const COUNTED_LOSSES_MAX: usize = 1_024;
 
 /// One event.
 #[derive(Debug, Clone, PartialEq)]
@@ -22,6 +26,10 @@ pub enum TelemetryEvent {
     AttemptFailed(Box<FailedAttempts>),
     /// A claim was granted after it had waited.
     GrantedAfterWait(Box<EndedWait>),
+    /// The leader names the blocker of a claim that had stopped waiting already.
+    WaitReportedLate(ClaimId, Option<Box<ReportedHold>>),
+    /// An app has lost its hold on these locks.
+    HoldLost(Vec<LockName>),
     /// A claim with a sampled trace was granted.
     TracedHoldStarted(Box<TracedHold>),
     /// A claim has ended.
@@ -111,6 +119,10 @@ pub struct EndedWait {
     /// `granted`, or why the claim has ended.
     pub outcome: &'static str,
     pub trace: TraceContext,
+    /// Whether the wait has ended outside the cluster's queue, so that the leader has not counted it.
+    pub is_local: bool,
+    /// Whether the span `lock.acquire` has lasted for all of the wait.
+    pub is_in_span: bool,
 }
 
 impl EndedWait {
@@ -119,6 +131,7 @@ impl EndedWait {
         lock: &LockRequest,
         queue_entry: &Arc<QueueEntry>,
         outcome: &'static str,
+        is_local: bool,
     ) -> Self {
         Self {
             lock: lock.name.clone(),
@@ -130,6 +143,8 @@ impl EndedWait {
             queue_entry: Arc::clone(queue_entry),
             outcome,
             trace: claim.trace.clone(),
+            is_local,
+            is_in_span: claim.trace.traceparent.is_some() && !claim.queue,
         }
     }
 }
@@ -151,35 +166,45 @@ pub struct TracedHold {
 
 /// Collects the events of a step, if telemetry is on.
 #[derive(Debug, Default)]
-pub struct TelemetryLog(Option<Vec<TelemetryEvent>>);
+pub struct TelemetryLog {
+    events: Option<Vec<TelemetryEvent>>,
+    /// Hashes of claim ids, newest first.
+    counted_losses: VecDeque<u64>,
+}
 
 impl TelemetryLog {
     /// Collects events from now on. The caller must take them after each step.
     pub fn enable(&mut self) {
-        self.0.get_or_insert_default();
+        self.events.get_or_insert_default();
     }
 
     /// The events since the last call.
     pub fn take(&mut self) -> Vec<TelemetryEvent> {
-        self.0.as_mut().map(std::mem::take).unwrap_or_default()
+        self.events.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Records an event, which is built only if telemetry is on.
     pub fn record(&mut self, event: impl FnOnce() -> TelemetryEvent) {
-        if let Some(events) = &mut self.0 {
+        if let Some(events) = &mut self.events {
             events.push(event());
         }
     }
 
     /// A claim was granted.
     pub fn record_grant(&mut self, claim: &Claim, token: Option<Token>) {
-        let (Some(events), Some(lock)) = (&mut self.0, claim.request.locks.first()) else {
+        let (Some(events), Some(lock)) = (&mut self.events, claim.request.locks.first()) else {
             return;
         };
         if let Some(queue_entry) = &claim.queue_entry
             && !claim.request.is_candidate()
         {
-            let wait = EndedWait::new(claim, lock, queue_entry, "granted");
+            let wait = EndedWait::new(
+                claim,
+                lock,
+                queue_entry,
+                "granted",
+                claim.placement.granted_locally(),
+            );
             events.push(TelemetryEvent::GrantedAfterWait(Box::new(wait)));
         }
         if let Some(token) = token.filter(|_| claim.trace.traceparent.is_some()) {
@@ -223,32 +248,92 @@ impl TelemetryLog {
         });
     }
 
-    /// A claim has ended after it held for this time, if it held.
-    pub fn record_end(&mut self, claim: &Claim, how: &EndTerms, held: Option<Duration>) {
-        // An id that a DELETE has used up before any PUT has no locks.
-        let (Some(events), Some(lock)) = (&mut self.0, claim.request.locks.first()) else {
+    /// A claim has ended without a grant. See [`EndedWait::is_local`].
+    pub fn record_abandoned_wait(&mut self, claim: &Claim, how: &EndTerms, is_local: bool) {
+        let (Some(queue_entry), Some(lock)) = (&claim.queue_entry, claim.request.locks.first())
+        else {
             return;
         };
-        match &claim.queue_entry {
-            Some(queue_entry) if held.is_none() && !claim.request.is_candidate() => {
-                let outcome = how.reason.map_or(how.state.as_str(), ClaimReason::as_str);
-                let wait = EndedWait::new(claim, lock, queue_entry, outcome);
-                events.push(TelemetryEvent::WaitAbandoned(Box::new(wait)));
-            }
-            // The claim neither waited nor held.
-            None if held.is_none() => return,
-            _ => {}
+        if !claim.request.is_candidate() {
+            let outcome = how.reason.map_or(how.state.as_str(), ClaimReason::as_str);
+            let wait = || EndedWait::new(claim, lock, queue_entry, outcome, is_local);
+            self.record(|| TelemetryEvent::WaitAbandoned(Box::new(wait())));
         }
+        self.record_end(claim, (how.state, how.reason), None);
+    }
+
+    /// A hold has ended. It counts as its app has seen it, whatever the cluster records.
+    pub fn record_hold_end(
+        &mut self,
+        claim: &Claim,
+        how: &EndTerms,
+        held: Duration,
+        is_session_safe: bool,
+    ) {
+        let is_unsafe = claim.is_lost_for_app || !(is_session_safe || claim.is_durable());
+        // Apps stop shortly before the end of the maximum hold time.
+        let is_at_limit =
+            is_session_safe && claim.request.hold_max.is_some_and(|max| held >= max / 2);
+        let (state, reason) = match how.state {
+            ClaimState::Released | ClaimState::Expired if is_unsafe => match is_at_limit {
+                true => (ClaimState::Revoked, Some(ClaimReason::MaxHold)),
+                false => (ClaimState::Lost, Some(ClaimReason::DeadlinePassed)),
+            },
+            state => (state, how.reason),
+        };
+        self.record_end(claim, (state, reason), Some(held));
+        // No later command of a Redis client shows whether it has meant its key to expire.
+        let may_be_meant_to_expire = claim.lease.at_cluster().is_some_and(|it| !it.is_key);
+        match state {
+            // A cancelled grant has reached no app.
+            ClaimState::Released | ClaimState::Cancelled => {}
+            ClaimState::Expired if may_be_meant_to_expire => {}
+            _ if may_be_meant_to_expire => {
+                self.record_durable_loss(&claim.id, &claim.request.locks)
+            }
+            _ => self.record(|| hold_lost(&claim.request.locks)),
+        }
+    }
+
+    /// An app renews or releases a claim. If that is a durable one which has expired, the app has not meant it to.
+    pub fn record_use(&mut self, view: &ClaimView) {
+        if view.is_durable && view.state == ClaimState::Expired {
+            self.record_durable_loss(&view.claim_id, &view.locks);
+        }
+    }
+
+    fn record_durable_loss(&mut self, id: &ClaimId, locks: &[LockRequest]) {
+        let id = hash(id.as_str());
+        if !self.counted_losses.contains(&id) {
+            self.counted_losses.truncate(COUNTED_LOSSES_MAX - 1);
+            self.counted_losses.push_front(id);
+            self.record(|| hold_lost(locks));
+        }
+    }
+
+    fn record_end(
+        &mut self,
+        claim: &Claim,
+        (state, reason): (ClaimState, Option<ClaimReason>),
+        held: Option<Duration>,
+    ) {
+        let Some(lock) = claim.request.locks.first() else {
+            return;
+        };
         let is_traced = claim.trace.traceparent.is_some() && held.is_some();
-        events.push(TelemetryEvent::ClaimEnded {
+        self.record(|| TelemetryEvent::ClaimEnded {
             lock: lock.name.clone(),
             other_locks: other_locks(claim),
-            state: how.state,
-            reason: how.reason,
+            state,
+            reason,
             held,
             traced_claim: is_traced.then(|| claim.shown_id().clone()),
         });
     }
+}
+
+fn hold_lost(locks: &[LockRequest]) -> TelemetryEvent {
+    TelemetryEvent::HoldLost(locks.iter().map(|it| it.name.clone()).collect())
 }
 
 fn other_locks(claim: &Claim) -> Vec<LockName> {

@@ -9,9 +9,26 @@ use crate::team::Team;
 /// Each of these ends a part of a name.
 const SEPARATORS: [char; 2] = ['/', ':'];
 
-/// Defines the class of a lock for the history, the metrics and the lock order: the start of its name up to and including the
-/// separator that ends the first part. The sidecar's name prefix comes before that part. A name with only one part has no class.
-pub(crate) fn class_prefix<'a>(name: &'a str, name_prefix: &str) -> Option<&'a str> {
+/// Defines the class of a lock for the history, the metrics and the lock order: the first part of its name, or the prefix of its
+/// `policy` if that is longer. The prefixes that Sidelock adds come before that part: the sidecar's, and a Redis database's.
+pub(crate) fn class_prefix<'a>(name: &'a str, name_prefix: &str, policy: &str) -> Option<&'a str> {
+    let first = first_part(name, name_prefix);
+    let database = first.filter(|it| is_database(it.strip_prefix(name_prefix).unwrap_or(it)));
+    let part = database.and_then(|it| first_part(name, it)).or(first);
+    // A policy for a whole team gives no name a class.
+    let is_longer = policy.len() > part.map_or(0, str::len)
+        && !name_prefix.starts_with(policy.trim_end_matches(SEPARATORS));
+    name.get(..policy.len()).filter(|_| is_longer).or(part)
+}
+
+/// Whether the Redis port puts this part before the keys of a database, such as `db1/`.
+fn is_database(part: &str) -> bool {
+    let number = part.strip_prefix("db").and_then(|it| it.strip_suffix('/'));
+    number.is_some_and(|it| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// A name up to and including the separator that ends its first part after `name_prefix`. `None` if it has only one part.
+pub(crate) fn first_part<'a>(name: &'a str, name_prefix: &str) -> Option<&'a str> {
     let own = name.strip_prefix(name_prefix).unwrap_or(name);
     let own = own.trim_start_matches(SEPARATORS);
     let end = own.find(SEPARATORS)?;
@@ -19,9 +36,9 @@ pub(crate) fn class_prefix<'a>(name: &'a str, name_prefix: &str) -> Option<&'a s
 }
 
 /// The class of a lock as users see it: `shop/orders` for `shop/orders:42` under the name prefix `shop/`.
-pub fn class_name<'a>(name: &'a str, name_prefix: &str) -> Option<&'a str> {
-    let prefix = class_prefix(name, name_prefix)?;
-    Some(prefix[..prefix.len() - 1].trim_start_matches('/'))
+pub fn class_name<'a>(name: &'a str, name_prefix: &str, policy: &str) -> Option<&'a str> {
+    let prefix = class_prefix(name, name_prefix, policy)?;
+    Some(prefix.trim_end_matches(SEPARATORS).trim_start_matches('/'))
 }
 
 /// A group of locks in the lock order, usually a [`class_name`].
@@ -29,11 +46,19 @@ pub fn class_name<'a>(name: &'a str, name_prefix: &str) -> Option<&'a str> {
 pub struct LockClass(Arc<str>);
 
 impl LockClass {
-    /// A lock without a class stands for itself. `declared` is the start of the name that a policy orders, or empty. The class
-    /// extends over all parts that it touches, such as `prod/deploy`.
-    pub(crate) fn new(lock: &LockName, team: &Team, declared: &str) -> Self {
+    /// A lock without a class stands for itself.
+    pub(crate) fn new(lock: &LockName, team: &Team, policy: &str) -> Self {
+        match class_name(lock.as_str(), &team.0, policy) {
+            Some(class) => Self(class.into()),
+            None => Self::of_parts(lock, team, ""),
+        }
+    }
+
+    /// The rule before [`crate::version::Feature::PolicyClasses`]. `declared` is the start of the name that a policy orders, or
+    /// empty. The class extends over all parts that it touches, such as `prod/deploy`.
+    pub(crate) fn of_parts(lock: &LockName, team: &Team, declared: &str) -> Self {
         let name = lock.as_str();
-        let class_end = class_prefix(name, &team.0).map_or(name.len(), |it| it.len() - 1);
+        let class_end = first_part(name, &team.0).map_or(name.len(), |it| it.len() - 1);
         let covered = class_end.max(declared.trim_end_matches(SEPARATORS).len());
         let end = name[covered..]
             .find(SEPARATORS)
@@ -177,6 +202,34 @@ mod tests {
     }
 
     #[test]
+    fn a_policy_makes_a_class_and_our_own_prefixes_do_not() {
+        for (name, team, policy, class) in [
+            ("db1/cron:report", "", "", Some("db1/cron")),
+            (
+                "shop/db12/cron:report",
+                "shop/",
+                "shop/db12/",
+                Some("shop/db12/cron"),
+            ),
+            ("db1/42", "", "", Some("db1")),
+            ("dbx/cron:report", "", "", Some("dbx")),
+            ("lock:orders:7", "", "", Some("lock")),
+            ("lock:orders:7", "", "lock:orders:", Some("lock:orders")),
+            ("orders/7", "", "ord", Some("orders")),
+            ("shop/order-7", "shop/", "shop/order-", Some("shop/order-")),
+            ("nightlyReport", "", "nightlyReport", Some("nightlyReport")),
+            ("shop/report", "shop/", "shop/", None),
+            ("/report", "", "/", None),
+        ] {
+            assert_eq!(class_name(name, team, policy), class, "{name}");
+            let ordered =
+                LockClass::new(&LockName::parse(name).unwrap(), &Team(team.into()), policy);
+            assert_eq!(ordered.as_str(), class.unwrap_or(name.trim_matches('/')));
+            assert_eq!(LockClass::parse(ordered.as_str()), Some(ordered));
+        }
+    }
+
+    #[test]
     fn a_class_prefix_ends_at_a_slash_or_a_colon() {
         for (name, team, class) in [
             ("orders/4:2", "", Some("orders/")),
@@ -186,7 +239,7 @@ mod tests {
             ("shop/order-17", "shop/", None),
             ("//", "", None),
         ] {
-            assert_eq!(class_prefix(name, team), class, "{name}");
+            assert_eq!(class_prefix(name, team, ""), class, "{name}");
         }
     }
 
@@ -205,11 +258,11 @@ mod tests {
             ("//", "", "/", "//"),
         ] {
             let lock = LockName::parse(name).unwrap();
-            let found = LockClass::new(&lock, &Team(team.into()), declared);
+            let found = LockClass::of_parts(&lock, &Team(team.into()), declared);
             assert_eq!(found.as_str(), class, "{name}");
             if declared.is_empty() {
                 let expected = (!found.is_all_of(&lock)).then_some(class);
-                assert_eq!(class_name(name, team), expected, "{name}");
+                assert_eq!(class_name(name, team, ""), expected, "{name}");
             }
             assert_eq!(LockClass::parse(class), Some(found));
         }

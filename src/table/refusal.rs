@@ -14,9 +14,11 @@ pub enum Refusal {
         /// The first lock of the request that was not free.
         lock: LockName,
         /// One of the holders, or the first waiter if there is no holder.
-        holder: ClaimSummary,
+        holder: Box<ClaimSummary>,
         holder_count: u32,
         waiter_count: u32,
+        /// The most that is left of the lease of a durable `holder`, in milliseconds. The table states `None`; the node measures it.
+        lease_left_ms: Option<u32>,
     },
     /// The lock is closed because its holder died, and this claim does not wait.
     LockDelay {

@@ -13,6 +13,7 @@
 //! | 3 | 0.3.0 | the features that [`Feature::since`] lists |
 //! | 4 | 0.4.0 | the features that [`Feature::since`] lists |
 //! | 5 | 0.5.0 | the features that [`Feature::since`] lists |
+//! | 6 | 0.6.0 | the features that [`Feature::since`] lists |
 //!
 //! From version 1 on, a node refuses a log entry, a snapshot or a table whose version is above its [`NEWEST`]. So a new
 //! version needs no new storage format.
@@ -20,7 +21,7 @@
 use crate::state::lock_table::Table;
 
 /// The newest version that this program can apply.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 
 /// A change of what commands do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +117,8 @@ pub enum Feature {
     Rings,
     /// The field [`crate::claim::AppInfo::is_candidate`].
     Candidates,
+    /// The prefix of a policy makes a class of locks, and the number of a Redis database does not end one.
+    PolicyClasses,
 }
 
 impl Feature {
@@ -163,6 +166,7 @@ impl Feature {
             | Self::PausedDelegations
             | Self::Candidates
             | Self::Rings => 5,
+            Self::PolicyClasses => 6,
         }
     }
 }

@@ -9,8 +9,13 @@ use super::contention_window::{ContentionWindow, Interval, LockStats};
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::LockName;
 use sidelock_table::team::Team;
-use sidelock_table::views::contention::{CONTENDED_LOCKS_MAX, ContentionView, TimeWindow};
+use sidelock_table::views::contention::{
+    CONTENDED_LOCKS_MAX, ContentionView, LocalWaits, TimeWindow, WaitSample,
+};
 use sidelock_table::views::name_filter::NameFilter;
+
+/// More than any id has.
+const SAMPLE_TEXT_BYTES_MAX: usize = 256;
 
 #[derive(Debug)]
 pub struct ContentionTracker {
@@ -95,35 +100,55 @@ impl ContentionTracker {
         self.update_windows(now, |interval| interval.record_waiters(team, lock, waiters));
     }
 
-    /// A claim that has waited since `since` leaves the queue. `granted` is its wait if it got the lock.
-    pub fn record_dequeued(
-        &mut self,
-        now: Instant,
-        lock: &LockName,
-        since: Instant,
-        granted: Option<FinishedWait>,
-    ) {
+    /// A claim that has waited since `since` leaves the queue. [`Self::record_wait`] counts its wait.
+    pub fn record_dequeued(&mut self, lock: &LockName, since: Instant) {
         if let Some(waiting) = self.waiters.get_mut(lock) {
             waiting.remove(since);
             if waiting.count == 0 {
                 self.waiters.remove(lock);
             }
         }
-        if let Some(wait) = granted {
-            self.record_wait(now, lock, wait);
-        }
     }
 
-    /// Counts a finished wait for which [`Self::record_queued`] was not called.
+    /// Counts what a sidecar reports. A faulty one can neither make a sum overflow nor store long texts.
+    pub fn record_local_waits(&mut self, now: Instant, team: Team, waits: LocalWaits) {
+        let WaitSample {
+            claim_id,
+            owner,
+            trace_id,
+            blocked_by,
+            ..
+        } = &waits.longest;
+        if [claim_id, owner, trace_id]
+            .into_iter()
+            .chain(blocked_by)
+            .any(|it| it.len() > SAMPLE_TEXT_BYTES_MAX)
+        {
+            return;
+        }
+        let limit = |time: Duration| time.min(Duration::from_millis(u32::MAX.into()));
+        let mut longest = FinishedWait::from_view(now, team, waits.longest);
+        longest.waited = limit(longest.waited);
+        let (count, sum) = (
+            waits.other_waits.min(u32::MAX.into()),
+            limit(waits.other_wait_time),
+        );
+        self.update_windows(now, |interval| {
+            interval.record_wait(&waits.lock, &longest);
+            interval.record_shorter_waits(&waits.lock, count, sum);
+        });
+    }
+
+    /// Counts a finished wait, however it has ended.
     pub fn record_wait(&mut self, now: Instant, lock: &LockName, wait: FinishedWait) {
         self.update_windows(now, |interval| interval.record_wait(lock, &wait));
     }
 
-    /// Replaces the duration of a recorded wait by the one that its app was given.
-    pub fn correct_wait(&mut self, lock: &LockName, wait: &FinishedWait, waited: Duration) {
+    /// Replaces a recorded wait, whose duration or blocker is known better now.
+    pub fn correct_wait(&mut self, lock: &LockName, wait: &FinishedWait, corrected: &FinishedWait) {
         for window in &mut self.windows {
             if let Some(interval) = window.interval_at(wait.ended_at) {
-                interval.correct_wait(lock, wait, waited);
+                interval.correct_wait(lock, wait, corrected);
             }
         }
     }
@@ -241,7 +266,14 @@ mod tests {
         tracker.record_wait(at_seconds(3), &lock, wait.clone());
         tracker.record_refused_tries(at_seconds(40), (&Team::default(), &lock), 2);
         let waited = Duration::from_millis(695);
-        tracker.correct_wait(&lock, &wait, waited);
+        tracker.correct_wait(
+            &lock,
+            &wait,
+            &FinishedWait {
+                waited,
+                ..wait.clone()
+            },
+        );
         for window in TimeWindow::ALL {
             let report = tracker.report(at_seconds(40), window, 1);
             let stats = &report.locks[0];
@@ -273,11 +305,11 @@ mod tests {
         let lock = lock_name("a");
         for second in [0, 5, 30, 100] {
             tracker.record_queued(at_seconds(second), &lock);
-            tracker.record_dequeued(
+            tracker.record_dequeued(&lock, at_seconds(second));
+            tracker.record_wait(
                 at_seconds(second),
                 &lock,
-                at_seconds(second),
-                Some(finished_wait(10, at_seconds(second))),
+                finished_wait(10, at_seconds(second)),
             );
             tracker.record_hold(at_seconds(second), &lock, Duration::from_millis(3));
         }
@@ -315,7 +347,7 @@ mod tests {
         for _ in 0..3 {
             tracker.record_queued(at_seconds(0), &lock);
         }
-        tracker.record_dequeued(at_seconds(1), &lock, at_seconds(0), None);
+        tracker.record_dequeued(&lock, at_seconds(0));
         let report = tracker.report(at_seconds(1), TimeWindow::Minute, 1);
         assert_eq!(
             (report.locks[0].waiters, report.locks[0].peak_waiters),
@@ -329,11 +361,11 @@ mod tests {
         assert_eq!(lock_report.longest_wait, Duration::from_secs(500));
         assert_eq!(report.totals.waits, 2);
         // One of them gets the lock. Its wait still counts once.
-        tracker.record_dequeued(
+        tracker.record_dequeued(&lock, at_seconds(0));
+        tracker.record_wait(
             at_seconds(500),
             &lock,
-            at_seconds(0),
-            Some(finished_wait(500_000, at_seconds(500))),
+            finished_wait(500_000, at_seconds(500)),
         );
         let report = tracker.report(at_seconds(501), TimeWindow::Minute, 1);
         assert_eq!((report.locks[0].waiters, report.totals.waits), (1, 2));

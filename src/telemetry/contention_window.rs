@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::blame::earlier_by;
 use sidelock_platform::clock::Instant;
 use sidelock_table::collections::shares::Shares;
 use sidelock_table::id::LockName;
@@ -22,7 +23,7 @@ const SAMPLES_MAX: usize = 4;
 /// Most examples of waits for one lock in a report.
 const SAMPLES_REPORTED: usize = 20;
 
-/// A wait that ended with a grant.
+/// A wait that has ended, with or without a grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FinishedWait {
     pub claim_id: Arc<str>,
@@ -31,21 +32,36 @@ pub struct FinishedWait {
     pub identity: Arc<str>,
     pub team: Team,
     pub waited: Duration,
-    /// One of the claims that this one waited for.
-    pub blocked_by: Option<Arc<str>>,
+    /// The claim to blame, and how much of the wait its hold took.
+    pub blocked_by: Option<(Arc<str>, Duration)>,
     /// Empty if the request was not traced.
     pub trace_id: Arc<str>,
     pub ended_at: Instant,
 }
 
 impl FinishedWait {
-    fn into_view(self, now: Instant) -> WaitSample {
+    pub(super) fn from_view(now: Instant, team: Team, view: WaitSample) -> Self {
+        Self {
+            claim_id: view.claim_id,
+            owner: view.owner,
+            identity: view.identity,
+            team,
+            waited: view.wait_time,
+            blocked_by: view.blocked_by.map(|id| (id, view.blocked_for)),
+            trace_id: view.trace_id,
+            ended_at: earlier_by(now, view.ended_ago),
+        }
+    }
+
+    pub fn into_view(self, now: Instant) -> WaitSample {
+        let (blocked_by, blocked_for) = self.blocked_by.unzip();
         WaitSample {
             claim_id: self.claim_id,
             owner: self.owner,
             identity: self.identity,
             wait_time: self.waited,
-            blocked_by: self.blocked_by,
+            blocked_by,
+            blocked_for: blocked_for.unwrap_or_default().min(self.waited),
             trace_id: self.trace_id,
             ended_ago: now.since(self.ended_at),
         }
@@ -163,8 +179,23 @@ impl Interval {
         }
     }
 
-    /// Replaces the duration of a recorded wait.
-    pub(super) fn correct_wait(&mut self, lock: &LockName, wait: &FinishedWait, waited: Duration) {
+    /// Counts waits that are shorter than one just recorded.
+    pub(super) fn record_shorter_waits(&mut self, lock: &LockName, count: u64, sum: Duration) {
+        self.totals.wait_time += sum;
+        self.totals.waits += count;
+        if let Some(stats) = self.locks.get_mut(lock) {
+            stats.wait_time += sum;
+            stats.waits += count;
+        }
+    }
+
+    pub(super) fn correct_wait(
+        &mut self,
+        lock: &LockName,
+        wait: &FinishedWait,
+        corrected: &FinishedWait,
+    ) {
+        let waited = corrected.waited;
         let correct = |sum: Duration| sum.saturating_sub(wait.waited).saturating_add(waited);
         self.totals.wait_time = correct(self.totals.wait_time);
         let Some(stats) = self.locks.get_mut(lock) else {
@@ -172,7 +203,7 @@ impl Interval {
         };
         stats.wait_time = correct(stats.wait_time);
         if let Some(sample) = stats.samples.iter_mut().find(|sample| **sample == *wait) {
-            sample.waited = waited;
+            sample.clone_from(corrected);
         }
         if stats.longest_wait == wait.waited || stats.longest_wait < waited {
             let samples = stats.samples.iter().map(|sample| sample.waited);

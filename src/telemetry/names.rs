@@ -63,7 +63,7 @@ pub const METRICS: &[Metric] = &[
     metric(Sidecar, "sidelock_grants", Counter, &[], "Claims that were granted in the response to their request. Excludes claims with the field `queue` that were granted later"),
     metric(Sidecar, "sidelock_local_grants", Counter, &[], "Claims that the sidecar granted under a delegation, without calling the cluster"),
     metric(Sidecar, "sidelock_claims", Gauge, &["state"], "Claims of this sidecar, by state: granted, queued, or standby (waits in an election)"),
-    metric(Sidecar, "sidelock_claims_ended", Counter, &["state"], "Claims that have ended: released, expired, lost, cancelled, revoked"),
+    metric(Sidecar, "sidelock_claims_ended", Counter, &["state"], "Claims that have ended: released, expired, lost, cancelled, revoked. A hold that its app releases after its safe deadline counts as lost"),
     metric(Both, "sidelock_wait_seconds", Traced, &[], "Time that a claim spent in the queue before its grant; only for claims that had to wait"),
     metric(Sidecar, "sidelock_wait_budget_exceeded", Counter, &["policy"], "Waits that exceeded the `wait_budget_ms` of a policy, whether or not the claim was granted; the label is the prefix of the policy"),
     metric(Sidecar, "sidelock_hold_seconds", Histogram, &[], "Time from the grant of a claim to its end"),
@@ -71,7 +71,7 @@ pub const METRICS: &[Metric] = &[
     metric(Sidecar, "sidelock_class_hold_seconds", Histogram, &["class"], "Time from the grant of a claim to its end, by class of locks"),
     metric(Sidecar, "sidelock_class_timeouts", Counter, &["class"], "Claims that left the queue because their `wait_ms` had passed"),
     metric(Sidecar, "sidelock_class_refused_tries", Counter, &["class"], "Claims that found their lock taken and did not wait, such as a failed `SET NX`"),
-    metric(Sidecar, "sidelock_class_losses", Counter, &["class"], "Holds that ended without a release: expired, lost or revoked"),
+    metric(Sidecar, "sidelock_class_losses", Counter, &["class"], "Holds that expired, were revoked, or were lost for their app. The expiry of a durable claim counts only if the app then renews or releases the claim"),
     metric(Both, "sidelock_hand_over_seconds", Traced, &[], "Time for which a lock was free although claims waited for it"),
     metric(Sidecar, "sidelock_deferred_waiters", Counter, &[], "Claims that waited at the sidecar instead of joining the queue of an overloaded lock"),
     metric(Both, "sidelock_undelivered_grants", Counter, &[], "Grants that reached nobody, because the app had given up. A sidecar counts only the grants that it made itself, under a delegation"),
@@ -196,11 +196,12 @@ attributes! {
     LOCK_TOKEN = "lock.token", "int", "lock.acquire, lock.hold, log records", "Fencing token of the first lock";
     LOCK_CACHED = "lock.cached", "boolean", "lock.acquire", "Whether the sidecar granted the claim under a delegation, without calling the cluster";
     LOCK_CONTENDED = "lock.contended", "boolean", "lock.acquire", "Whether another claim was in the way";
-    LOCK_WAIT_DURATION = "lock.wait.duration", "double", "lock.acquire, lock.long_wait, log records", "Seconds from the request to the decision";
+    LOCK_WAIT_DURATION = "lock.wait.duration", "double", "lock.acquire, lock.long_wait, lock.wait, log records", "Seconds from the request to the decision";
     LOCK_WAIT_OMITTED = "lock.wait.omitted", "int", "lock.long_wait", "Number of waits of similar length that got no span because of the rate limit, counted since the previous such span";
     LOCK_QUEUE_POSITION = "lock.queue.position", "int", "lock.acquire, lock.long_wait, lock.wait", "Number of claims ahead in the queue when the claim was queued";
     LOCK_QUEUE_WAITERS = "lock.queue.waiters", "int", "lock.acquire", "Number of waiting claims, if this one was refused";
-    LOCK_HOLDER_CLAIM_ID = "lock.holder.claim.id", "string", "lock.acquire, lock.long_wait, lock.wait", "Id of a claim that blocked the request when it arrived. If the blocking claim is sampled, this span links to that claim's `lock.hold` span";
+    LOCK_HOLDER_CLAIM_ID = "lock.holder.claim.id", "string", "lock.acquire, lock.long_wait, lock.wait", "Id of the blocking claim: the longest hold of the service that held the lock for most of the wait. Without a wait, a present holder. If the blocking claim is sampled, this span links to that claim's `lock.hold` span";
+    LOCK_HOLDER_DURATION = "lock.holder.duration", "double", "lock.acquire, lock.long_wait, lock.wait", "Seconds of the wait for which the blocking claim held the lock";
     LOCK_HOLDER_IDENTITY = "lock.holder.identity", "string", "lock.acquire, lock.long_wait, lock.wait", "Identity of the blocking claim's sidecar";
     LOCK_HOLDER_OWNER = "lock.holder.owner", "string", "lock.acquire, lock.long_wait, lock.wait", "Owner of the blocking claim";
     LOCK_HOLDER_SERVICE = "lock.holder.service", "string", "lock.acquire, lock.long_wait, lock.wait", "Service that made the blocking claim";

@@ -15,11 +15,19 @@ pub fn named_owner<'a>(owner: &'a str, claim_id: &str) -> &'a str {
 
 /// `nightly of billing (c-7f3a)`, or as much of it as is known. Most apps state no service, and are named by their program.
 pub fn claim_name(owner: &str, service: &str, program: &str, claim_id: &str) -> String {
+    match party_name(owner, service, program, claim_id) {
+        Some(name) => format!("{name} ({claim_id})"),
+        None => claim_id.to_owned(),
+    }
+}
+
+/// [`claim_name`] without the id. `None` if nothing else is known.
+pub fn party_name(owner: &str, service: &str, program: &str, claim_id: &str) -> Option<String> {
     let service = if service.is_empty() { program } else { service };
     match (named_owner(owner, claim_id), service) {
-        ("", "") => claim_id.to_owned(),
-        (name, "") | ("", name) => format!("{name} ({claim_id})"),
-        (owner, service) => format!("{owner} of {service} ({claim_id})"),
+        ("", "") => None,
+        (name, "") | ("", name) => Some(name.to_owned()),
+        (owner, service) => Some(format!("{owner} of {service}")),
     }
 }
 

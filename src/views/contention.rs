@@ -44,7 +44,8 @@ pub struct ContentionBody<'a> {
     /// The sidecars whose waits are counted. Open enum: pod, cluster.
     #[schema(example = "pod")]
     pub scope: &'a str,
-    /// The totals of all locks, including those that are not listed.
+    /// The totals of all locks, including those that are not listed. If the caller may read only some locks, the totals of those
+    /// among them that had contention.
     pub total: ContentionTotalsBody,
     /// The most contended locks, the longest total wait first, then by refused tries.
     pub items: Vec<ContendedLockBody<'a>>,
@@ -57,7 +58,7 @@ pub struct ContentionBody<'a> {
 pub struct ContentionTotalsBody {
     /// The total time that claims waited, including waits that are not over.
     pub wait_ms: u64,
-    /// The number of waits that ended with a grant or are not over.
+    /// The number of waits, however they ended, including those that are not over.
     pub waits: u64,
     /// The number of claims that held a lock and ended.
     pub holds: u64,
@@ -77,7 +78,7 @@ pub struct ContendedLockBody<'a> {
     pub lock: &'a str,
     /// The total time that claims waited for this lock, including waits that are not over.
     pub wait_ms: u64,
-    /// The number of waits that ended with a grant or are not over.
+    /// The number of waits, however they ended, including those that are not over.
     pub waits: u64,
     /// The longest wait so far.
     pub wait_max_ms: u64,
@@ -114,15 +115,19 @@ pub struct WaitSampleBody<'a> {
     pub identity: &'a str,
     /// How long the claim waited.
     pub waited_ms: u64,
-    /// One of the claims that it waited for.
+    /// The claim to blame: the longest hold of the service that held the lock for most of the wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub behind: Option<&'a str>,
+    /// How much of the wait the hold of `behind` took.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub behind_ms: Option<u64>,
     /// The W3C trace id of the request.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub trace_id: &'a str,
-    /// How long ago the claim was granted.
+    /// How long ago the wait ended.
     pub ago_ms: u64,
 }
 
@@ -172,6 +177,9 @@ impl<'a> From<&'a WaitSample> for WaitSampleBody<'a> {
             identity: &sample.identity,
             waited_ms: millis(sample.wait_time),
             behind: sample.blocked_by.as_deref(),
+            behind_ms: Some(sample.blocked_for)
+                .filter(|it| !it.is_zero())
+                .map(millis),
             trace_id: &sample.trace_id,
             ago_ms: millis(sample.ended_ago),
         }

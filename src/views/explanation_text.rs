@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::claim_name::name_of;
 use super::history::HistoryItemBody;
+use super::lease::describe_lease;
 use sidelock_config::duration::HumanDuration;
 use sidelock_table::id::ClaimId;
 use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
@@ -63,11 +64,13 @@ fn describe_holder(details: &HolderDetails) -> String {
             name_of(&user.info)
         ),
     };
-    if details.holder.break_requested {
-        holder + " (break requested)"
-    } else {
-        holder
-    }
+    let view = &details.holder;
+    let lease = describe_lease(view.claim.is_durable(), view.lease_left_ms.map(u64::from));
+    let remarks = lease
+        .as_deref()
+        .into_iter()
+        .chain(view.break_requested.then_some("break requested"));
+    remarks.fold(holder, |text, remark| format!("{text} ({remark})"))
 }
 
 /// Describes what a claim in the lock's wait queue waits for.
@@ -192,6 +195,7 @@ mod tests {
                 value: None,
                 break_requested: false,
                 is_delegated: false,
+                lease_left_ms: None,
             },
             held_for: Duration::from_millis(held_ms),
             is_delegated: false,

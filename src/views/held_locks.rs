@@ -29,6 +29,14 @@ pub struct HeldLockBody<'a> {
     waiters: u32,
     /// Whether the lock is delegated to the sidecar of `holder`, which has not reported whether it is still in use.
     delegated: bool,
+    /// True if the holder keeps the lock until its lease ends, even if its process or sidecar is gone; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    durable: bool,
+    /// The most that is left of the lease of a durable holder, unless the lease is renewed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    expires_in_ms: Option<u64>,
 }
 
 impl<'a> From<&'a HeldLock> for HeldLockBody<'a> {
@@ -41,6 +49,8 @@ impl<'a> From<&'a HeldLock> for HeldLockBody<'a> {
             held_ms: millis(lock.held_for),
             waiters: lock.waiter_count,
             delegated: lock.is_delegated,
+            durable: lock.holder.claim.is_durable(),
+            expires_in_ms: lock.lease_left_ms.map(u64::from),
         }
     }
 }

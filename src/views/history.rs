@@ -62,7 +62,8 @@ pub struct HistoryItemBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub waited_ms: Option<u64>,
-    /// How long the claim held its locks, measured by its sidecar. After `broken` and `session-expired`, the node that
+    /// How long the claim held its locks, measured by its sidecar. For a durable claim, and after `broken` and
+    /// `session-expired`, the node that
     /// answers measures it instead: the value is a lower bound, and it is absent if the node was restarted since. If
     /// `note` names a delegation, the value is for how long the sidecar had it.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -16,6 +16,7 @@ pub mod freshness;
 pub mod held_locks;
 pub mod history;
 pub mod json_values;
+pub mod lease;
 pub mod lock_order;
 pub mod locks;
 pub mod policies;

@@ -126,6 +126,14 @@ pub struct HolderBody<'a> {
     #[serde(default)]
     #[schema(required = true)]
     pub delegated: bool,
+    /// True if the holder keeps the lock until its lease ends, even if its process or sidecar is gone; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub durable: bool,
+    /// The most that is left of the lease of a durable holder, unless the lease is renewed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub expires_in_ms: Option<u64>,
 }
 
 /// A claim that waits for a lock.
@@ -205,6 +213,8 @@ impl<'a> From<&'a HolderView> for HolderBody<'a> {
             value: view.value.as_deref(),
             breaking: view.break_requested,
             delegated: view.is_delegated,
+            durable: view.claim.is_durable(),
+            expires_in_ms: view.lease_left_ms.map(u64::from),
         }
     }
 }

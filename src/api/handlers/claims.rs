@@ -12,7 +12,7 @@ use crate::context::AppState;
 use crate::openapi_params::ClaimIdPath;
 use crate::requests::action_bodies::{RenewRequestBody, parse_renew};
 use crate::requests::claim_body::{ClaimRequestBody, parse_claim};
-use crate::requests::prefer::{ASYNC_APPLIED, is_candidate, prefers_async};
+use crate::requests::prefer::{ASYNC_APPLIED, is_candidate, prefers_async, reports_loss};
 use crate::requests::query::{QueryParams, claim_id, client_id};
 use crate::responses::claim_events::{ClaimBinding, claim_events_response};
 use crate::responses::claims::{ClaimBody, ClaimList, has_ended};
@@ -296,7 +296,7 @@ pub(crate) async fn renew_claim(
         ClaimIdPath,
         ("client" = inline(Option<String>), Query, description = "The id of a client stream that needs no event about this release", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
         ("unused" = inline(Option<bool>), Query, description = "The app gave up before it learned of a grant, so `min_hold_ms` does not apply"),
-        ("Prefer" = inline(Option<String>), Header, description = "`respond-async` (RFC 7240): answer before the cluster has applied the release"),
+        ("Prefer" = inline(Option<String>), Header, description = "`respond-async` (RFC 7240): answer before the cluster has applied the release. `lost`: the app had to stop its work, so metrics and traces count a loss"),
     ),
     responses(
         (status = 202, description = "The cluster has not confirmed the release yet, because of an outage or of `Prefer`. The sidecar sends it until it does"),
@@ -320,6 +320,9 @@ pub(crate) async fn release_claim(
         (false, true) => ReleaseMode::Async,
         (false, false) => ReleaseMode::Sync,
     };
+    if reports_loss(request.headers()) {
+        state.sidecar.report_loss(&id);
+    }
     let answer = state.sidecar.release(&id, mode).await?;
     if let Some(binding) = binding {
         binding.finish();

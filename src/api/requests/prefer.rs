@@ -5,6 +5,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 const RESPOND_ASYNC: &str = "respond-async";
 const REQUIRE_RENEWALS: &str = "require-renewals";
 const CANDIDATE: &str = "candidate";
+const LOST: &str = "lost";
 
 /// The header of a response that has not waited.
 pub(crate) const ASYNC_APPLIED: (HeaderName, HeaderValue) = applied(RESPOND_ASYNC);
@@ -31,6 +32,11 @@ pub(crate) fn prefers_renewals(headers: &HeaderMap) -> bool {
 /// Whether a claim is for an election. Not a field of the body, because earlier sidecars refuse fields that they do not know.
 pub(crate) fn is_candidate(headers: &HeaderMap) -> bool {
     prefers(headers, CANDIDATE)
+}
+
+/// Whether the app releases a claim on which it could no longer rely.
+pub(crate) fn reports_loss(headers: &HeaderMap) -> bool {
+    prefers(headers, LOST)
 }
 
 fn prefers(headers: &HeaderMap, preference: &str) -> bool {

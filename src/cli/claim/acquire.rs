@@ -72,7 +72,7 @@ pub async fn acquire(
     result
 }
 
-/// Prints once, on a terminal, why the lock is not granted at once. Scripts get no output, as from flock(1).
+/// Prints once, on a terminal, why the lock is not granted at once. Scripts get output only if the wait fails.
 async fn explain_wait(client: &Client, spec: &ClaimSpec<'_>) -> Infallible {
     if std::io::stderr().is_terminal() && spec.max_wait() != Some(Duration::ZERO) {
         let name = &spec.args.name;
@@ -145,9 +145,11 @@ impl Acquisition<'_> {
                     return Ok(None);
                 }
                 "wait-timeout" | "lock-delay" | "claim-lost" if may_retry => {}
-                // Like flock(1), report this by the exit code only.
-                "lock-held" | "wait-timeout" | "lock-delay" => return Ok(None),
-                "claim-lost" | "deadlock" | "lock-order" | "claim-conflict" | "semaphore-limit" => {
+                "lock-held" | "wait-timeout" | "lock-delay" if spec.args.expects_conflict() => {
+                    return Ok(None);
+                }
+                "lock-held" | "wait-timeout" | "lock-delay" | "claim-lost" | "deadlock"
+                | "lock-order" | "claim-conflict" | "semaphore-limit" => {
                     print::note(&Failure::from(error).message);
                     return Ok(None);
                 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::api::{AppRequestBody, ClaimRequestBody};
+use crate::cli::exit;
 use crate::cli::sidecar_endpoint::SidecarEndpoint;
 use crate::config::duration;
 use crate::http::json_object::{StringMap, WholeNumber};
@@ -35,14 +36,9 @@ pub struct ClaimArgs {
     /// Take this many permits of a semaphore with this limit, such as 2/10
     #[arg(short = 'p', long, value_name = "PERMITS/LIMIT", value_parser = parse_permits)]
     pub permits: Option<SemaphorePermits>,
-    /// Exit code if the lock was not acquired
-    #[arg(
-        short = 'E',
-        long = "conflict-exit-code",
-        value_name = "CODE",
-        default_value_t = 1
-    )]
-    pub conflict_exit_code: u8,
+    /// Exit code if the lock was not acquired. Default: 1. With this option or -n, nothing is printed about the holder
+    #[arg(short = 'E', long = "conflict-exit-code", value_name = "CODE")]
+    conflict_exit_code: Option<u8>,
     /// Keep the lock for at least this time, up to 24h (`acquire`: 31d), even if it is released earlier. Use this for a job
     /// that starts on several machines at about the same time and must run only once
     #[arg(long, value_name = "TIME", value_parser = duration::parse_min_hold)]
@@ -63,6 +59,17 @@ pub struct ClaimArgs {
     /// Name of the lock
     #[arg(value_name = "NAME")]
     pub name: String,
+}
+
+impl ClaimArgs {
+    pub fn conflict_exit_code(&self) -> u8 {
+        self.conflict_exit_code.unwrap_or(exit::FAILED)
+    }
+
+    /// Whether the caller expects to find the lock held, as a cron job does. Cron would mail any output.
+    pub fn expects_conflict(&self) -> bool {
+        self.nonblock || self.wait == Some(Duration::ZERO) || self.conflict_exit_code.is_some()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

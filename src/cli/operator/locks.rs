@@ -13,7 +13,9 @@ use crate::http::json_object::WholeNumber;
 use crate::http::locks::action_bodies::{
     BreakRequestBody, BreakResultBody, VerifyRequestBody, VerifyResultBody,
 };
-use crate::views::locks::LockBody;
+use crate::views::claim_name::party_name;
+use crate::views::lease::describe_lease;
+use crate::views::locks::{HolderBody, LockBody};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -97,7 +99,9 @@ async fn list(args: ListLocksArgs) -> CommandResult {
     }
     let rows = parse_all(&list.items)?.iter().map(lock_row).collect();
     print::table(
-        &["NAME", "STATE", "HOLDER", "TOKEN", "SIDECAR", "WAITERS"],
+        &[
+            "NAME", "STATE", "HOLDER", "TOKEN", "SIDECAR", "WAITERS", "WHO",
+        ],
         rows,
         match list.missing_clusters.is_empty() {
             true => "no locks in use",
@@ -120,7 +124,16 @@ fn lock_row(lock: &LockBody) -> Vec<String> {
         print::optional(holder.map(|it| it.token)),
         print::optional(holder.map(|it| it.identity)),
         lock.queue_length.to_string(),
+        holder.map(describe_holder).unwrap_or_default(),
     ]
+}
+
+/// As in `nightly of billing; durable, expires in 22 min`.
+fn describe_holder(holder: &HolderBody) -> String {
+    let app = holder.app.unwrap_or_default();
+    let name = party_name(holder.owner, app.service, app.program, holder.claim_id);
+    let lease = describe_lease(holder.durable, holder.expires_in_ms);
+    Vec::from_iter(name.into_iter().chain(lease)).join("; ")
 }
 
 async fn get(args: GetLockArgs) -> CommandResult {
@@ -158,6 +171,11 @@ async fn get(args: GetLockArgs) -> CommandResult {
         rows,
         "",
     )?;
+    for holder in &lock.holders {
+        if let Some(lease) = describe_lease(holder.durable, holder.expires_in_ms) {
+            print::line(&print::sanitize(&format!("{} is {lease}", holder.claim_id)))?;
+        }
+    }
     why::print_published(lock.holders.iter())
 }
 
@@ -173,8 +191,12 @@ async fn break_lock(args: BreakLockArgs) -> CommandResult {
         return print::json(&answer);
     }
     let result: BreakResultBody = parse(&answer)?;
+    let advice = match result.outcome == "asked" {
+        true => "; --force frees it at once, even if the holder still works",
+        false => "",
+    };
     print::line(&format!(
-        "{}: {}; {}",
+        "{}: {}; {}{advice}",
         args.name, result.outcome, result.detail
     ))
 }

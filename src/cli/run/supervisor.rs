@@ -43,6 +43,16 @@ pub async fn run(args: Args) -> CommandResult {
             args.program()
         ));
     }
+    if std::env::var("SIDELOCK_NAME").is_ok_and(|outer| outer == args.claim.name)
+        && !args.claim.shared
+        && args.claim.permits.is_none()
+        && !args.claim.nonblock
+    {
+        print::note(&format!(
+            "warning: an enclosing `sidelock run` has taken the lock {:?}, so this one waits until that one has ended",
+            args.claim.name
+        ));
+    }
     let on_terminal = File::open("/dev/tty").is_ok();
     let outcome = run_locked(&args, on_terminal).await;
     let interrupted = matches!(outcome, Ok(code) if code == signal_exit_code(Signal::INT));
@@ -74,9 +84,11 @@ async fn run_locked(args: &Args, on_terminal: bool) -> CommandResult {
         }
     };
     let Some(lock) = acquired else {
-        return Ok(args.claim.conflict_exit_code);
+        return Ok(args.claim.conflict_exit_code());
     };
     let end = run_command(&client, args, &lock, &mut signals, on_terminal).await;
+    let client =
+        client.with_preference(matches!(end, Ok(CommandEnd::LockLost(_))).then_some("lost"));
     let released = acquire::release(&client, &lock.claim_id).await;
     match end? {
         CommandEnd::Exited(code) => match released {

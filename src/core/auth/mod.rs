@@ -9,6 +9,5 @@ pub mod issuer_keys;
 pub mod jwt;
 mod jwt_signature;
 pub mod reconnect_passes;
-pub mod redact;
 pub mod rules;
 pub(crate) mod stored_keys;

@@ -10,6 +10,7 @@ use super::policy_feed::PolicyFeed;
 use super::stream_outbox::SessionStreams;
 use super::watchers::Watchers;
 use crate::reports::leader_telemetry::LeaderTelemetry;
+use crate::reports::observed_waits::AppliedEntry;
 use crate::storage::state_machine::ApplyListener;
 use sidelock_leader::Leader;
 use sidelock_platform::clock::Instant;
@@ -97,15 +98,19 @@ impl ApplyListener for EffectDispatcher {
         if leader.role().serving_term.is_some() {
             effects.iter().for_each(warn_order_inversion);
         }
+        let entry = AppliedEntry {
+            now,
+            unix_ms,
+            table,
+            times: leader.times(),
+        };
+        let reports = self.telemetry.record_applied(entry, effects);
         drop(leader);
-        self.streams.send_events(effects);
+        self.streams.send_events(&reports, effects);
         if self.policy_feed().record_effects(effects) {
             self.feed_changed.notify_one();
         }
         self.watchers.on_applied(table, effects);
-        self.telemetry.record_applied(table, effects, |view| {
-            self.leader().times().fill_durations(now, view)
-        });
         let (end, mut last) = (self.telemetry.now(), self.last_apply.lock());
         last.took = end.since(last.start);
     }

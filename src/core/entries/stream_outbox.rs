@@ -10,6 +10,7 @@ use prost::Message;
 use tokio::sync::Notify;
 
 use super::sidecar_version::SidecarVersion;
+use crate::reports::observed_waits::DueReport;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{Seq, SessionId, SessionKey};
 use sidelock_table::views::session_listing::ListedSession;
@@ -19,6 +20,8 @@ use sidelock_wire::{FRAME_FULL_BYTES, FrameBudget, convert, v1};
 const UNREAD_MAX: usize = 262_144;
 /// Messages in one frame, so that the reply to a renewal never waits behind megabytes.
 const FRAME_ITEMS_MAX: usize = 4_096;
+/// Unread reports about waits, of at most 3 KiB each. Further ones are dropped.
+const WAIT_REPORTS_MAX: usize = 1_024;
 /// Streams that one change of the policies wakes at a time.
 const STREAMS_PER_TURN: usize = 16;
 
@@ -50,6 +53,7 @@ struct PendingItems {
     /// The sidecar may lack changes of the [`super::policy_feed::PolicyFeed`].
     is_feed_due: bool,
     renewals: VecDeque<v1::RenewalReply>,
+    wait_reports: VecDeque<v1::WaitReport>,
     replies: VecDeque<v1::OperationReply>,
     events: VecDeque<v1::Event>,
     query_replies: VecDeque<v1::QueryReply>,
@@ -57,7 +61,11 @@ struct PendingItems {
 
 impl PendingItems {
     fn count(&self) -> usize {
-        self.renewals.len() + self.replies.len() + self.events.len() + self.query_replies.len()
+        self.renewals.len()
+            + self.wait_reports.len()
+            + self.replies.len()
+            + self.events.len()
+            + self.query_replies.len()
     }
 
     /// Takes as many claims as fit into one frame.
@@ -114,6 +122,17 @@ impl StreamOutbox {
         pending.attached.is_none()
             && pending.events.is_empty()
             && std::mem::take(&mut pending.is_feed_due)
+    }
+
+    fn push_wait_report(&self, due: &DueReport) {
+        let mut pending = self.lock();
+        if pending.end.is_none() && pending.wait_reports.len() < WAIT_REPORTS_MAX {
+            pending.wait_reports.push_back((&due.report).into());
+        }
+        drop(pending);
+        if due.needs_frame {
+            self.wake.notify_one();
+        }
     }
 
     fn push_event(&self, event: v1::Event) {
@@ -192,6 +211,7 @@ impl StreamOutbox {
             return Ok(());
         }
         frame.renewals = take_fitting(&mut pending.renewals, &mut budget);
+        frame.wait_reports = take_fitting(&mut pending.wait_reports, &mut budget);
         frame.replies = take_fitting(&mut pending.replies, &mut budget);
         frame.events = take_fitting(&mut pending.events, &mut budget);
         frame.queries = take_fitting(&mut pending.query_replies, &mut budget);
@@ -350,9 +370,14 @@ impl SessionStreams {
         }
     }
 
-    /// Sends each effect as an event to the stream of its session. Called under the table's lock.
-    pub fn send_events(&self, effects: &[Effect]) {
+    /// Sends the reports, and then each effect as an event, to the streams of their sessions. Called under the table's lock.
+    pub fn send_events(&self, reports: &[DueReport], effects: &[Effect]) {
         let mut current = self.lock();
+        for report in reports {
+            if let Some(outbox) = current.by_session.get(&report.session) {
+                outbox.push_wait_report(report);
+            }
+        }
         for effect in effects {
             let Some((session, event)) = convert::encode_event(effect) else {
                 continue;
@@ -409,7 +434,7 @@ mod tests {
         assert_eq!(take(&newer), Some(BTreeSet::new()));
         let (session, seq, revision) = (SESSION, Seq(7), Revision(3));
         let claim = ClaimRef { session, seq };
-        streams.send_events(&[Effect::BreakRequested { claim, revision }]);
+        streams.send_events(&[], &[Effect::BreakRequested { claim, revision }]);
         assert_eq!(take(&older), None);
         streams.end_listing(SESSION, &older);
         assert_eq!(take(&newer), Some(BTreeSet::from([seq])));

@@ -23,7 +23,6 @@ use sidelock_queries::locks::GetLock;
 use sidelock_queries::{AnyOutput, AnyQuery, Query, QuerySource};
 use sidelock_table::Table;
 use sidelock_table::command::{Closure, PolicySet};
-use sidelock_table::durable::lease::LeaseTimer;
 use sidelock_table::duration::millis_u32;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
@@ -359,14 +358,12 @@ impl TableReader {
     /// The most that can be left of the leases of the durable claims that hold a lock, in milliseconds. `None` if there is
     /// no such claim.
     pub fn lease_left_ms(&self, name: &LockName) -> Option<u32> {
-        let timers: Vec<LeaseTimer> = self.0.group.applied_table().read(|table, _| {
+        self.read(|table| {
             let holders = table.lock_view(name).holders.into_iter();
             holders
-                .filter_map(|holder| table.lease_timer(holder.claim))
-                .collect()
-        });
-        let left = |timer: &LeaseTimer| self.time_left(timer.ttl_ms, timer.renewed_at);
-        timers.iter().map(left).max()
+                .filter_map(|it| table.lease_left_ms(it.claim, |at| self.lease_age(at)))
+                .max()
+        })
     }
 
     /// Runs a query whose access the caller has checked. A long poll waits for its change.
@@ -415,6 +412,10 @@ impl QuerySource for TableReader {
 
     fn min_age(&self, revision: Revision) -> Duration {
         self.times(|times, now| times.since_load().min_age(now, revision))
+    }
+
+    fn lease_age(&self, revision: Revision) -> Duration {
+        self.times(|times, now| times.applied().min_age(now, revision))
     }
 
     fn newest_older_than(&self, source: HistorySource, age: Duration) -> Option<Revision> {

@@ -191,8 +191,13 @@ impl ReplicatedTable {
         }
         let is_overloaded = leader.grace_period().is_overloaded(now);
         self.0.is_overloaded.store(is_overloaded, Ordering::Relaxed);
-        self.proposer()
+        let events = self
+            .proposer()
             .with_proposals(|it| leader.tick(now, role, it));
+        drop(leader);
+        for event in &events {
+            self.0.dispatcher.streams().send_event(event);
+        }
     }
 
     /// Runs beside the timers, which must not wait for the disk.

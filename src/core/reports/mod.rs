@@ -4,3 +4,5 @@ pub(crate) mod attempt_log;
 pub(crate) mod claim_reports;
 pub(crate) mod history_export;
 pub(crate) mod leader_telemetry;
+pub(crate) mod observed_waits;
+mod present_holders;

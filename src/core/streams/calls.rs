@@ -2,7 +2,6 @@
 
 use super::call_records::{BreakRecord, VoteRecord};
 use crate::auth::access::Rights;
-use crate::auth::redact;
 use crate::auth::rules::Right;
 use crate::entries::proposer::{RequestFailure, RequestOrigin};
 use crate::raft::group::ProposeError;
@@ -61,9 +60,7 @@ impl CallHandler {
             if let DurableReply::Refused(refusal) = &reply {
                 self.table.telemetry().record_refusal(refusal);
             }
-            let mut reply = v1::DurableReply::from(&reply);
-            redact::durable_reply(&self.caller.rights, &mut reply);
-            Reply::Durable(reply)
+            Reply::Durable((&reply).into())
         });
         reply_message(id, result, None)
     }

@@ -4,6 +4,7 @@ mod call_records;
 mod calls;
 mod lost_rights;
 mod policy_sender;
+mod refusals;
 mod running_queries;
 pub mod service;
 mod session_attach;

@@ -14,13 +14,13 @@ use tonic::Status;
 use super::calls::CallHandler;
 use super::lost_rights::RightsReview;
 use super::policy_sender::PolicySender;
+use super::refusals;
 use super::running_queries::{QueryTurn, RunningQueries};
 use super::session_attach::{AttachStep, SessionAttach, find_or_open, repeat_leave_requests};
 use super::stream_permits::StreamPermit;
 use super::stream_timers::{DueFrame, StreamTimers};
 use crate::auth::access::Rights;
 use crate::auth::access_watch::{AccessChange, AccessWatch};
-use crate::auth::redact;
 use crate::auth::rules::Right;
 use crate::entries::fleet_map::KnownFleet;
 use crate::entries::proposer::{RequestFailure, RequestOrigin};
@@ -47,7 +47,7 @@ use sidelock_table::id::{SessionId, SessionKey};
 use sidelock_table::reply::Reply;
 use sidelock_table::team::Team;
 use sidelock_table::version::Feature;
-use sidelock_table::views::contention::FailedAttempts;
+use sidelock_table::views::contention::{FailedAttempts, LocalWaits};
 use sidelock_telemetry::names;
 use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_tls::address_book::KnownAddresses;
@@ -338,6 +338,9 @@ impl SidecarStream {
         for attempts in frame.attempts.into_iter().take(ATTEMPTS_REPORTED_MAX) {
             self.record_attempts(attempts.try_into().map_err(malformed_frame)?);
         }
+        for waits in frame.local_waits.into_iter().take(ATTEMPTS_REPORTED_MAX) {
+            self.record_local_waits(waits.try_into().map_err(malformed_frame)?);
+        }
         for query in frame.queries {
             consume_budget().await;
             self.start_request(query);
@@ -408,6 +411,22 @@ impl SidecarStream {
             self.table
                 .telemetry()
                 .record_attempts(session, (&self.identity, team), attempts);
+        }
+    }
+
+    fn record_local_waits(&self, mut waits: LocalWaits) {
+        if self.gate.session().is_some()
+            && self
+                .sidecar
+                .rights
+                .allows(Right::Claim, waits.lock.as_str())
+        {
+            let (team, telemetry) = (
+                self.sidecar.team.clone().unwrap_or_default(),
+                self.table.telemetry(),
+            );
+            waits.longest.identity = Arc::clone(&self.identity);
+            telemetry.with_contention(|it| it.record_local_waits(telemetry.now(), team, waits));
         }
     }
 
@@ -691,7 +710,7 @@ impl SidecarStream {
                     self.timers.record_refusal();
                 }
                 self.has_sent_part |= frame.attached.as_ref().is_some_and(|it| it.more);
-                redact::frame(&self.sidecar.rights, &mut frame);
+                refusals::prepare(self.table.reader(), &self.sidecar.rights, &mut frame);
                 Ok(has_messages.then_some(frame))
             }
             Err(StreamEnd::Superseded) => Err(Status::aborted(

@@ -45,8 +45,15 @@ pub async fn render_problems(request: Request, next: Next) -> Response {
 
 /// The handler for methods that a path does not have.
 pub async fn method_not_allowed(request: Request) -> Problem {
+    let lock = request.uri().path().strip_prefix("/v1/locks/");
+    let advice = match lock.is_some_and(|name| !name.contains('/')) {
+        true => {
+            "; to take a lock, send POST /v1/claims to a sidecar, and to release it, DELETE /v1/claims/ID"
+        }
+        false => "",
+    };
     let detail = format!(
-        "this path does not support {}; the header `Allow` lists the methods that it supports",
+        "this path does not support {}; the header `Allow` lists the methods that it supports{advice}",
         request.method()
     );
     Problem::new(ProblemCode::MethodNotAllowed, detail)

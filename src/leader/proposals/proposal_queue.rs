@@ -40,7 +40,7 @@ pub struct EntryContents<R> {
     pub commands: Vec<Command>,
     /// In the order of the commands. [`Command::Renew`] and [`Command::RenewLeases`] have one for each renewal.
     pub receivers: Vec<R>,
-    /// The replies to all other operations get the flag `delegation_unearned`.
+    /// The claims whose sidecars should ask for the delegation of their lock next time (rule S22).
     pub earned: BTreeSet<ClaimRef>,
     bytes: usize,
 }

@@ -49,7 +49,11 @@ impl Query for ExplainLock {
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
         let mut explanation = source.read(|table| match self.before {
-            None => table.explain_lock(&self.name, age),
+            None => {
+                let mut lock = table.explain_lock(&self.name, age);
+                source.fill_leases(table, lock.holders.iter_mut().map(|it| &mut it.holder));
+                lock
+            }
             Some(_) => {
                 let (history, unsearched_before) = table.last_records(&self.name, self.before);
                 LockExplanation {

@@ -33,6 +33,8 @@ pub struct HeldLock {
     pub waiter_count: u32,
     /// The holder is a delegation whose sidecar has not reported whether it is in use.
     pub is_delegated: bool,
+    /// The most that is left of the lease of a durable `holder`, in milliseconds.
+    pub lease_left_ms: Option<u32>,
 }
 
 /// The value of a [`SortKey`] for one lock.
@@ -195,6 +197,7 @@ convert_struct!(HeldLock <=> v1::HeldLock {
     held_for: held_us as micros,
     waiter_count,
     is_delegated,
+    lease_left_ms,
 });
 
 impl Query for ListHeldLocks {
@@ -225,7 +228,14 @@ impl Query for ListHeldLocks {
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let age = |revision| source.min_age(revision);
-        let mut part = source.read(|table| self.read_part(table, visible, &age));
+        let mut part = source.read(|table| {
+            let mut part = self.read_part(table, visible, &age);
+            for lock in &mut part.locks {
+                lock.lease_left_ms =
+                    table.lease_left_ms(lock.holder.claim, |at| source.lease_age(at));
+            }
+            part
+        });
         self.keep_first(&mut part.locks);
         part
     }
@@ -334,6 +344,7 @@ impl ScannedLock<'_> {
             mode: table.mode_of(claim, self.name)?,
             is_delegated: table.is_delegated(claim) && table.local_holder(claim).is_none(),
             holder: self.holder(table),
+            lease_left_ms: None,
             holder_count: u32::try_from(self.lock.holders.len()).unwrap_or(u32::MAX),
             held_for: table.hold_time(claim, age),
             waiter_count: u32::try_from(self.lock.queue.len()).unwrap_or(u32::MAX),

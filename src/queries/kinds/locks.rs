@@ -78,7 +78,11 @@ impl Query for GetLock {
     }
 
     fn run(&self, source: &dyn QuerySource, _visible: &NameFilter) -> Self::Output {
-        source.read(|table| table.lock_view(&self.name))
+        source.read(|table| {
+            let mut lock = table.lock_view(&self.name);
+            source.fill_leases(table, lock.holders.iter_mut());
+            lock
+        })
     }
 
     fn shorten(reply: &mut Self::Reply) {
@@ -186,9 +190,12 @@ impl Query for ListLocks {
 
     fn run(&self, source: &dyn QuerySource, visible: &NameFilter) -> Self::Output {
         let (query, last) = (self.table_query(), self.last.as_ref());
-        let (items, next) = source.read(|table| table.list_visible_locks(&query, visible, last));
-        let next_cursor = next.map(|name| name.to_string());
-        Page { items, next_cursor }
+        source.read(|table| {
+            let (mut items, next) = table.list_visible_locks(&query, visible, last);
+            source.fill_leases(table, items.iter_mut().flat_map(|it| &mut it.holders));
+            let next_cursor = next.map(|name| name.to_string());
+            Page { items, next_cursor }
+        })
     }
 
     fn shown_locks(&self, output: &Self::Output) -> Vec<LockName> {

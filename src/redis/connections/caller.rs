@@ -73,9 +73,9 @@ const JAVA_OBJECT_START: &[u8] = b"\xac\xed\x00\x05";
 
 impl Caller {
     /// See [`CommandSpan::record_outcome`].
-    pub(crate) fn record_outcome(&self, is_renewal: bool) {
+    pub(crate) fn record_outcome(&self, renews_or_releases: bool) {
         if let Some(span) = &self.span {
-            span.record_outcome(is_renewal);
+            span.record_outcome(renews_or_releases);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The span of a command. Only its effect shows whether a script is a renewal, so the span is created at the end.
+//! The span of a command. Only its effect shows whether a script renews or releases, so the span is created at the end.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ pub struct CommandSpan {
     error_code: OnceLock<&'static str>,
     /// A read, a keep-alive or a command that is only queued.
     is_routine: bool,
-    has_renewed: AtomicBool,
+    has_renewed_or_released: AtomicBool,
     /// Redisson renews many keys with one script, of which some can fail.
     has_other_outcome: AtomicBool,
 }
@@ -32,7 +32,7 @@ impl CommandSpan {
             key: OnceLock::new(),
             error_code: OnceLock::new(),
             is_routine,
-            has_renewed: AtomicBool::new(false),
+            has_renewed_or_released: AtomicBool::new(false),
             has_other_outcome: AtomicBool::new(false),
         }))
     }
@@ -57,9 +57,9 @@ impl CommandSpan {
     }
 
     /// A transaction of the command has ended.
-    pub fn record_outcome(&self, is_renewal: bool) {
-        match is_renewal {
-            true => self.has_renewed.store(true, Ordering::Relaxed),
+    pub fn record_outcome(&self, renews_or_releases: bool) {
+        match renews_or_releases {
+            true => self.has_renewed_or_released.store(true, Ordering::Relaxed),
             false => self.has_other_outcome.store(true, Ordering::Relaxed),
         }
     }
@@ -67,9 +67,10 @@ impl CommandSpan {
 
 impl Drop for CommandSpan {
     fn drop(&mut self) {
-        let is_renewal = *self.has_renewed.get_mut() && !*self.has_other_outcome.get_mut();
+        let renews_or_releases =
+            *self.has_renewed_or_released.get_mut() && !*self.has_other_outcome.get_mut();
         let error_code = self.error_code.take();
-        if (self.is_routine || is_renewal) && error_code.is_none() {
+        if (self.is_routine || renews_or_releases) && error_code.is_none() {
             return;
         }
         let span = self.pending.start(&format!("redis {}", self.command));

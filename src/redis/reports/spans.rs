@@ -67,9 +67,20 @@ impl TakeSpan {
 
 /// Whether the transaction only extends leases. Some libraries keep the time of expiry in the value, and replace that.
 pub fn is_renewal(transaction: &Transaction) -> bool {
-    transaction.changes.iter().all(|change| match change {
+    transaction.changes.iter().all(renews)
+}
+
+pub fn renews_or_releases(transaction: &Transaction) -> bool {
+    transaction
+        .changes
+        .iter()
+        .all(|it| renews(it) || matches!(it, Change::Release { .. }))
+}
+
+fn renews(change: &Change) -> bool {
+    match change {
         Change::Renew { .. } => true,
         Change::Replace { keeps_token, .. } => *keeps_token,
         Change::Take(_) | Change::Release { .. } => false,
-    })
+    }
 }

@@ -277,7 +277,7 @@ impl Executor {
     ) -> Result<Sent, Abort> {
         let is_read = transaction.changes.is_empty();
         let takes_keys = transaction.takes().next().is_some();
-        let is_renewal = spans::is_renewal(&transaction);
+        let renews_or_releases = spans::renews_or_releases(&transaction);
         let leases = transaction.leases();
         let span = TakeSpan::begin(caller, &transaction);
         let trace = span.as_ref().map(|span| span.context.clone());
@@ -300,7 +300,7 @@ impl Executor {
                 let tokens = tokens.collect();
                 self.remember(reply.keys);
                 caller.own_claims.record(leases);
-                caller.record_outcome(is_renewal);
+                caller.record_outcome(renews_or_releases);
                 if takes_keys {
                     self.record(DecisionOutcome::Granted);
                     self.sidecar.metrics().record_grant();

@@ -57,6 +57,8 @@ pub struct Claim {
     pub outer_claim: Option<ClaimKey>,
     /// Whether the cluster was told that a nested block has waited for this claim.
     pub is_self_wait_reported: bool,
+    /// Whether the app has reported that it had to stop its work. Only telemetry reads it.
+    pub is_lost_for_app: bool,
     /// A value to publish once the claim is granted.
     pub unpublished_value: Option<Arc<str>>,
     /// The newest events, for streams that resume.
@@ -241,6 +243,7 @@ impl Claim {
             withdrawal: Withdrawal::Unplanned,
             outer_claim: None,
             is_self_wait_reported: false,
+            is_lost_for_app: false,
             unpublished_value: None,
             events,
             callers: Callers::default(),

@@ -14,6 +14,7 @@ use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::durable::shown_id::shown_id;
 use sidelock_table::id::{Revision, Seq, Token};
+use sidelock_telemetry::blame::Blame;
 
 /// An ended claim is remembered at least this long.
 pub const TOMBSTONE_TTL_MIN: Duration = Duration::from_secs(60);
@@ -91,13 +92,31 @@ impl Claims {
                     Arc::new(QueueEntry {
                         queued_at: now,
                         claims_ahead: report.claims_ahead,
-                        blocked_by: report.blocked_by.as_deref().cloned(),
+                        blame: None,
+                        is_reported: false,
+                        first_blocker: report.blocked_by.clone(),
                     })
                 });
                 claim.phase = ClaimPhase::Queued(report);
             });
         }
         applies
+    }
+
+    /// Completes the [`QueueEntry`] of a claim that waits no more.
+    pub fn set_blame(&mut self, key: ClaimKey, blame: Option<Blame>, is_reported: bool) {
+        self.touch(key, |claim| {
+            if let Some(entry) = claim.queue_entry.as_mut().map(Arc::make_mut) {
+                entry.blame = blame.map(Box::new);
+                entry.is_reported = is_reported;
+                entry.first_blocker = None;
+            }
+        });
+    }
+
+    /// See [`Claim::is_lost_for_app`].
+    pub fn mark_lost_for_app(&mut self, key: ClaimKey) {
+        self.touch(key, |claim| claim.is_lost_for_app = true);
     }
 
     /// The claim is about to wait without a request to the cluster. The id of a durable one is looked up at `lookup_at`.

@@ -1,6 +1,7 @@
 //! The claims of this sidecar's apps. Start with `store.rs`.
 
 pub mod access;
+pub mod blockers;
 pub mod claim;
 pub mod ended_ids;
 pub mod endings;

@@ -115,7 +115,9 @@ pub fn reported_claim(
         claim.queue_entry = Some(Arc::new(QueueEntry {
             queued_at: now,
             claims_ahead: *ahead,
-            blocked_by: blocked_by.clone(),
+            blame: None,
+            is_reported: false,
+            first_blocker: blocked_by.clone().map(Box::new),
         }));
     }
     copy_report(now, &mut claim, report);

@@ -65,6 +65,7 @@ pub fn encode(frame: &OutgoingFrame, to: u64) -> v1::SidecarFrame {
         needs_flush: frame.needs_flush,
         wants_heartbeats: frame.wants_heartbeats,
         policy_subscription: frame.policy_subscription.clone(),
+        local_waits: frame.local_waits.iter().map(Into::into).collect(),
         attempts: frame.attempts.iter().map(Into::into).collect(),
         ..v1::SidecarFrame::default()
     }
@@ -126,6 +127,12 @@ pub fn decode(frame: v1::CoreFrame) -> Result<IncomingFrame, ConvertError> {
         renewal_responses: renewals.collect::<Result<_, _>>()?,
         operation_responses: replies.collect::<Result<_, _>>()?,
         events: events.collect::<Result<_, _>>()?,
+        // A malformed one is no reason to end the stream.
+        wait_reports: frame
+            .wait_reports
+            .into_iter()
+            .flat_map(TryInto::try_into)
+            .collect(),
         call_responses,
         query_responses,
         policy_changes: frame.policy_changes.map(TryInto::try_into).transpose()?,

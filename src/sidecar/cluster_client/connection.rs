@@ -24,7 +24,7 @@ use super::credential_updates;
 use super::frame::{ConnectFailure, IncomingFrame, OutgoingFrame, StreamExpectation};
 use super::links::{Link, Links, PING_TIMEOUT, Traffic};
 use super::nodes::NodeDirectory;
-use super::stream_error::{StreamError, error_with_causes, find_credential_error};
+use super::stream_error::{StreamError, describe_failure, find_credential_error};
 use crate::ids::StreamRef;
 use sidelock_config::releases;
 use sidelock_config::token_file::TokenFile;
@@ -151,7 +151,7 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
             raft_id: last_raft_id,
             why: credential_error
                 .clone()
-                .unwrap_or_else(|| error_with_causes(error).into()),
+                .unwrap_or_else(|| describe_failure(&address, error, has_answered).into()),
             is_about_credentials: credential_error.is_some(),
         });
         host.record_connect_failure(node, failure);
@@ -171,7 +171,7 @@ pub async fn maintain_stream<H: StreamHost>(host: Arc<H>, node: usize, address: 
                 logged_error.clone_from(&credential_error);
                 let error = match credential_error {
                     Some(error) => error.to_string(),
-                    None => error_with_causes(&error),
+                    None => describe_failure(&address, &error, has_answered),
                 };
                 tracing::info!(address, error, "cannot connect to a cluster node");
             }

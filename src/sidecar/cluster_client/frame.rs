@@ -12,7 +12,7 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::{LockName, RenewalNumber, Seq, SessionId};
 use sidelock_table::reply::{DurableReply, SequencedReply};
-use sidelock_table::views::contention::FailedAttempts;
+use sidelock_table::views::contention::{FailedAttempts, LocalWaits, WaitReport};
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::convert::fleet::FleetView;
@@ -41,6 +41,8 @@ pub struct OutgoingFrame {
     pub queries: Vec<OutgoingQuery>,
     /// For the leader's statistics. They only travel with other messages.
     pub attempts: Vec<FailedAttempts>,
+    /// Like `attempts`.
+    pub local_waits: Vec<LocalWaits>,
     /// See [`StreamExpectation::awaits_event`].
     pub wants_heartbeats: bool,
     /// Comes with `open_session`. The driver sets it.
@@ -185,6 +187,8 @@ pub struct IncomingFrame {
     pub operation_responses: Vec<OperationResponse>,
     /// Events of claims and of the session. The session of a claim follows from the stream, and is 0 here.
     pub events: Vec<Effect>,
+    /// Who blocks the session's waiters.
+    pub wait_reports: Vec<WaitReport>,
     /// Replies to calls.
     pub call_responses: Vec<CallResponse>,
     /// Replies to reads.

@@ -104,6 +104,21 @@ pub(super) fn error_with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
+/// An HTTP server closes the connection at the first bytes of gRPC, so the error itself does not name a wrong port.
+pub(super) fn describe_failure(address: &str, error: &StreamError, has_answered: bool) -> String {
+    let text = error_with_causes(error);
+    match !has_answered
+        && [":5625", ":5627"]
+            .iter()
+            .any(|port| address.ends_with(port))
+    {
+        true => format!(
+            "{text}; this port usually serves HTTP, but --core needs the gRPC port of a node, usually 5626"
+        ),
+        false => text,
+    }
+}
+
 /// As [`describe_credential_error`], for a direct connection. Connects once more if the node has sent no frame.
 pub(super) async fn find_credential_error(
     connector: &Connector,

@@ -251,6 +251,11 @@ impl Sidecar for FleetSidecar {
         driver.step(|manager, now| manager.extend_bound_lease(now, id));
     }
 
+    fn report_loss(&self, id: &ClaimId) {
+        let driver = &self.known_member(id).driver;
+        driver.step(|manager, now| manager.report_loss(now, id));
+    }
+
     fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool) {
         let driver = &self.known_member(id).driver;
         driver.step(|manager, now| manager.unbind_stream(now, id, binding, closed_by_app));

@@ -88,6 +88,8 @@ impl AppErrors {
             waiters,
             retry_after: self.retries.for_held_lock(waiters),
             policy: None,
+            lease_left: None,
+            blame: None,
             is_own_lock: false,
         }
     }
@@ -144,9 +146,13 @@ impl AppErrors {
                 holder,
                 holder_count: _,
                 waiter_count,
+                lease_left_ms,
             } => {
                 let lock = name_prefix.strip(&lock);
-                ClaimError::Held(self.contention(lock, Some(Box::new(holder)), waiter_count))
+                ClaimError::Held(LockContention {
+                    lease_left: lease_left_ms.map(|ms| Duration::from_millis(ms.into())),
+                    ..self.contention(lock, Some(holder), waiter_count)
+                })
             }
             Refusal::LockDelay { lock, delay_ms } => ClaimError::LockDelay {
                 lock: name_prefix.strip(&lock),

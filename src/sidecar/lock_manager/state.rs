@@ -15,6 +15,7 @@ use super::responses::Responses;
 pub use super::responses::{CallerResponse, Completion};
 use super::retry_estimator::RetryEstimator;
 use super::step::Step;
+use crate::claims::blockers::Blockers;
 use crate::claims::long_queues::LongQueues;
 use crate::claims::moving::MovingClaims;
 use crate::claims::store::Claims;
@@ -72,6 +73,7 @@ pub struct LockManager {
     pub(super) claims: Claims,
     pub(super) delegations: Delegations,
     pub(super) long_queues: LongQueues,
+    pub(super) blockers: Blockers,
     pub(super) session: ClusterSession,
     pub(super) reads: PendingReads,
     pub(super) read_cache: ReadCache,
@@ -110,6 +112,7 @@ impl LockManager {
             claims: Claims::new(config.persist_claims, &config.memory, hash_key),
             delegations: Delegations::new(config.delegations_enabled, &config.memory),
             long_queues: LongQueues::default(),
+            blockers: Blockers::default(),
             session: ClusterSession::new(session_config, node_count, no_quorum_after, rng, now),
             reads: PendingReads::default(),
             read_cache: ReadCache::new(&config.memory),
@@ -190,6 +193,7 @@ impl LockManager {
             claims: &mut self.claims,
             delegations: &mut self.delegations,
             long_queues: &mut self.long_queues,
+            blockers: &mut self.blockers,
             moving_claims: &mut self.moving_claims,
             session: &mut self.session,
             calls: &mut self.calls,

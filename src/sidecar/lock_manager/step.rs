@@ -3,6 +3,7 @@
 use super::drain_stage::DrainStage;
 use super::errors::AppErrors;
 use super::responses::Responses;
+use crate::claims::blockers::Blockers;
 use crate::claims::claim::Claim;
 use crate::claims::long_queues::LongQueues;
 use crate::claims::moving::MovingClaims;
@@ -37,6 +38,7 @@ pub(super) struct Step<'a> {
     pub claims: &'a mut Claims,
     pub delegations: &'a mut Delegations,
     pub long_queues: &'a mut LongQueues,
+    pub blockers: &'a mut Blockers,
     pub moving_claims: &'a mut MovingClaims,
     pub session: &'a mut ClusterSession,
     pub calls: &'a mut CallQueue,

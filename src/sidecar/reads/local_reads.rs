@@ -130,6 +130,7 @@ impl LocalReads<'_> {
             value: None,
             break_requested: false,
             is_delegated: false,
+            lease_left_ms: None,
         }
     }
 

@@ -492,6 +492,7 @@ impl Driver {
     /// Makes a step whenever something is due.
     async fn run_timers(self: Arc<Self>) {
         loop {
+            self.telemetry.end_overdue_spans(self.clock.now());
             let sleep = self.step_state(|state, now| {
                 state.timer_deadline = state.lock_manager.next_wake(now);
                 state
@@ -738,6 +739,7 @@ impl StreamHost for Driver {
         self.subscribe_to_policies(&mut frame);
         if frame.is_for_leader() && frame.open_session.is_none() {
             frame.attempts = self.telemetry.take_attempts(now);
+            frame.local_waits = self.telemetry.take_local_waits(now);
         }
         Some(frame)
     }

@@ -3,6 +3,7 @@
 pub mod drain;
 pub mod drain_state;
 pub mod driver;
+mod ended_waits;
 mod held_frames;
 pub mod requests;
 mod saved_responses;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::service::{ClaimReason, ClaimState, QueueEntry, Sampling};
+use super::ended_waits::{UnreportedWaits, start_long_wait_span};
+use crate::service::{ClaimReason, Sampling};
 use crate::telemetry_event::{EndedWait, TelemetryEvent, TracedHold};
 use sidelock_config::limits::ATTEMPTS_REPORTED_MAX;
 use sidelock_platform::clock::Instant;
@@ -14,13 +15,13 @@ use sidelock_queries::NamePrefix;
 use sidelock_table::command::PolicySet;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::team::Team;
-use sidelock_table::views::contention::FailedAttempts;
+use sidelock_table::views::contention::{FailedAttempts, LocalWaits};
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
 use sidelock_telemetry::metrics::class_metrics::ClassEvent;
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_telemetry::metrics::wait_budgets::WaitBudgets;
 use sidelock_telemetry::names;
-use sidelock_telemetry::spans::long_waits::{self, LONG_WAIT};
+use sidelock_telemetry::spans::long_waits::LONG_WAIT;
 use sidelock_telemetry::spans::traces::{self, SpanHandle};
 
 /// Metrics and what is needed to update them.
@@ -36,12 +37,28 @@ struct TelemetryState {
     contention: ContentionTracker,
     /// What the leader is still to learn, by series, with the time of the last attempt.
     attempts: BTreeMap<u64, (FailedAttempts, Instant)>,
+    /// The same for waits outside the cluster's queue: the longest for each lock, and the number and sum of the others.
+    local_waits: BTreeMap<LockName, (FinishedWait, u64, Duration)>,
+    unreported: UnreportedWaits,
     wait_budgets: WaitBudgets,
     /// Open spans of claims that hold.
     hold_spans: HashMap<ClaimId, SpanHandle>,
 }
 
 impl TelemetryState {
+    fn record_local_wait(&mut self, lock: &LockName, mut wait: FinishedWait) {
+        if let Some((longest, count, sum)) = self.local_waits.get_mut(lock) {
+            if wait.waited > longest.waited {
+                std::mem::swap(longest, &mut wait);
+            }
+            *count += 1;
+            *sum += wait.waited;
+        } else if self.local_waits.len() < ATTEMPTS_REPORTED_MAX {
+            self.local_waits
+                .insert(lock.clone(), (wait, 0, Duration::ZERO));
+        }
+    }
+
     fn record_attempt(&mut self, now: Instant, mut attempt: FailedAttempts) {
         if !attempt.info.is_candidate() {
             self.contention.record_refused_tries(
@@ -101,6 +118,24 @@ impl SidecarTelemetry {
         reports.collect()
     }
 
+    /// As [`Self::take_attempts`].
+    pub(crate) fn take_local_waits(&self, now: Instant) -> Vec<LocalWaits> {
+        let waits = std::mem::take(&mut self.state.lock().local_waits).into_iter();
+        let reports = waits.filter_map(|(lock, (longest, other_waits, other_wait_time))| {
+            Some(LocalWaits {
+                lock: self.name_prefix.add(&lock).ok()?,
+                longest: longest.into_view(now),
+                other_waits,
+                other_wait_time,
+            })
+        });
+        reports.collect()
+    }
+
+    pub(crate) fn end_overdue_spans(&self, now: Instant) {
+        self.state.lock().unreported.end_overdue(now);
+    }
+
     /// The policies of the cluster have changed.
     pub(crate) fn set_policies(&self, policies: &PolicySet) {
         let counters = self.metrics.wait_budget_exceeded();
@@ -108,7 +143,7 @@ impl SidecarTelemetry {
         let prefixes = policies.keys().map(|prefix| &**prefix);
         self.metrics
             .classes()
-            .prefer(self.name_prefix.own(), prefixes);
+            .set_policies(self.name_prefix.own(), prefixes);
     }
 
     fn record_by_class(
@@ -124,13 +159,13 @@ impl SidecarTelemetry {
     }
 
     /// Returns whether the wait exceeds a budget.
-    fn check_wait_budget(&self, budgets: &WaitBudgets, wait: &EndedWait, waited: Duration) -> bool {
+    fn check_wait_budget(&self, budgets: &WaitBudgets, wait: &EndedWait) -> bool {
         if budgets.is_empty() {
             return false;
         }
         let names = std::iter::once(&wait.lock).chain(&wait.other_locks);
         let names: Vec<LockName> = names.flat_map(|name| self.name_prefix.add(name)).collect();
-        budgets.record_wait(names.iter().map(LockName::as_str), waited)
+        budgets.record_wait(names.iter().map(LockName::as_str), wait.waited)
     }
 
     fn record_event(&self, tracked: &mut TelemetryState, now: Instant, event: TelemetryEvent) {
@@ -146,15 +181,21 @@ impl SidecarTelemetry {
                 if wait.outcome == ClaimReason::WaitTimeout.as_str() {
                     self.record_by_class(now, &wait.lock, &wait.other_locks, ClassEvent::TimedOut);
                 }
-                let since = wait.queue_entry.queued_at;
-                let is_over_budget =
-                    self.check_wait_budget(&tracked.wait_budgets, &wait, now.since(since));
-                export_if_long(now, &wait, is_over_budget);
-                tracked
-                    .contention
-                    .record_dequeued(now, &wait.lock, since, None);
+                self.record_wait(tracked, now, &wait);
             }
-            TelemetryEvent::GrantedAfterWait(waited) => self.record_wait(tracked, now, &waited),
+            TelemetryEvent::GrantedAfterWait(waited) => {
+                self.record_granted_wait(tracked, now, &waited)
+            }
+            TelemetryEvent::WaitReportedLate(id, blocker) => {
+                tracked
+                    .unreported
+                    .complete(now, &id, blocker, &mut tracked.contention)
+            }
+            TelemetryEvent::HoldLost(locks) => {
+                if let [first, others @ ..] = locks.as_slice() {
+                    self.record_by_class(now, first, others, ClassEvent::Lost);
+                }
+            }
             TelemetryEvent::TracedHoldStarted(held) => {
                 let span = start_hold_span(&held);
                 tracked.hold_spans.insert(held.claim_id, span);
@@ -170,10 +211,7 @@ impl SidecarTelemetry {
                 self.metrics.record_end(state.as_str(), held);
                 if let Some(held) = held {
                     tracked.contention.record_hold(now, &lock, held);
-                    // A cancelled grant has reached no app.
-                    let is_lost = !matches!(state, ClaimState::Released | ClaimState::Cancelled);
-                    let event = ClassEvent::HoldEnded { held, is_lost };
-                    self.record_by_class(now, &lock, &other_locks, event);
+                    self.record_by_class(now, &lock, &other_locks, ClassEvent::HoldEnded(held));
                 }
                 if let Some(span) = traced.and_then(|id| tracked.hold_spans.remove(&id)) {
                     let held = held.unwrap_or_default();
@@ -209,56 +247,54 @@ impl SidecarTelemetry {
         }
     }
 
-    fn record_wait(&self, tracked: &mut TelemetryState, now: Instant, waited: &EndedWait) {
-        let is_over_budget = self.check_wait_budget(&tracked.wait_budgets, waited, waited.waited);
-        let exported = export_if_long(now, waited, is_over_budget);
-        let has_trace = exported.is_some() || waited.trace.sampling == Sampling::Sampled;
-        let trace_id = exported.unwrap_or_else(|| waited.trace.linkable_id());
-        let exemplar = if has_trace { &*trace_id } else { "" };
-        self.metrics.record_wait(waited.waited, exemplar);
-        let event = ClassEvent::GrantedAfter(waited.waited);
-        self.record_by_class(now, &waited.lock, &waited.other_locks, event);
-        if let Some(took) = waited.handover_time {
-            self.metrics.record_handover(took, exemplar);
+    fn record_granted_wait(&self, tracked: &mut TelemetryState, now: Instant, wait: &EndedWait) {
+        let exemplar = self.record_wait(tracked, now, wait).unwrap_or_default();
+        self.metrics.record_wait(wait.waited, &exemplar);
+        let event = ClassEvent::GrantedAfter(wait.waited);
+        self.record_by_class(now, &wait.lock, &wait.other_locks, event);
+        if let Some(took) = wait.handover_time {
+            self.metrics.record_handover(took, &exemplar);
         }
+    }
+
+    /// Counts a wait, however it has ended. Returns its trace id if a span has it.
+    fn record_wait(
+        &self,
+        tracked: &mut TelemetryState,
+        now: Instant,
+        wait: &EndedWait,
+    ) -> Option<Arc<str>> {
+        let is_long =
+            self.check_wait_budget(&tracked.wait_budgets, wait) || wait.waited >= LONG_WAIT;
+        let span = is_long.then(|| start_long_wait_span(now, wait));
+        let span = span.flatten().unwrap_or_default();
+        let exported = span.trace_id().map(Arc::from);
+        let has_trace = exported.is_some() || wait.trace.sampling == Sampling::Sampled;
+        let trace_id = exported.unwrap_or_else(|| wait.trace.linkable_id());
+        let blame = wait.queue_entry.blame.as_deref();
         let sample = FinishedWait {
             team: Team::default(),
-            claim_id: waited.claim_id.as_str().into(),
-            owner: waited.owner.as_str().into(),
+            claim_id: wait.claim_id.as_str().into(),
+            owner: wait.owner.as_str().into(),
             identity: Arc::clone(&self.identity),
-            waited: waited.waited,
-            blocked_by: blocking_claim_id(&waited.queue_entry),
-            trace_id,
+            waited: wait.waited,
+            blocked_by: blame
+                .map(|it| (it.hold.claim.info.claim_id.as_str().into(), it.blocked_for)),
+            trace_id: Arc::clone(&trace_id),
             ended_at: now,
         };
-        let since = waited.queue_entry.queued_at;
+        let other_lock = blame.and_then(|it| wait.other_locks.get(it.lock_index.checked_sub(1)?));
+        let lock = other_lock.unwrap_or(&wait.lock);
+        if wait.is_local {
+            tracked.record_local_wait(lock, sample.clone());
+        }
         tracked
             .contention
-            .record_dequeued(now, &waited.lock, since, Some(sample));
+            .record_dequeued(&wait.lock, wait.queue_entry.queued_at);
+        tracked.contention.record_wait(now, lock, sample.clone());
+        tracked.unreported.finish(wait, lock.clone(), sample, span);
+        has_trace.then_some(trace_id)
     }
-}
-
-/// Returns the trace id if the wait gets a span.
-fn export_if_long(now: Instant, wait: &EndedWait, is_over_budget: bool) -> Option<Arc<str>> {
-    if wait.waited < LONG_WAIT && !is_over_budget {
-        return None;
-    }
-    let (trace_id, parent) = (&wait.trace.trace_id, wait.trace.traceparent.as_deref());
-    let span = long_waits::start_span(now, wait.waited, trace_id, parent)?;
-    span.set_attribute(names::LOCK_NAME, wait.lock.to_string());
-    span.set_attribute(names::LOCK_CLAIM_ID, wait.claim_id.to_string());
-    span.set_attribute(names::LOCK_OWNER, wait.owner.to_string());
-    span.set_attribute(names::LOCK_OUTCOME, wait.outcome);
-    span.set_integer(names::LOCK_QUEUE_POSITION, wait.queue_entry.claims_ahead);
-    if let Some(blocker) = &wait.queue_entry.blocked_by {
-        span.set_blocker(blocker);
-    }
-    span.trace_id().map(Arc::from)
-}
-
-fn blocking_claim_id(queue_entry: &QueueEntry) -> Option<Arc<str>> {
-    let claim = queue_entry.blocked_by.as_ref()?;
-    Some(claim.info.claim_id.as_str().into())
 }
 
 /// The span of a claim that holds. Its id is computed from the claim, so that waiting claims can link to it.

@@ -8,6 +8,7 @@ use crate::claim_state::{ClaimReason, ClaimState};
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, LockRequest};
 use sidelock_table::id::{ClaimId, OwnerId, Token};
+use sidelock_telemetry::blame::Blame;
 
 /// A claim, as the app sees it. Times count from the response and are never too long.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,15 +79,19 @@ pub struct LeaveNotice {
     pub deadline: Instant,
 }
 
-/// The reason why a claim had to wait when it was queued.
+/// The reason why a claim had to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueEntry {
     /// When it was queued.
     pub queued_at: Instant,
     /// Number of claims that were ahead.
     pub claims_ahead: u32,
-    /// One of these claims, if known.
-    pub blocked_by: Option<ClaimSummary>,
+    /// Who has blocked the wait, once it is over.
+    pub blame: Option<Box<Blame>>,
+    /// Whether the leader's report on the wait had arrived by its end.
+    pub is_reported: bool,
+    /// Until then, a claim that was in the way at the start.
+    pub first_blocker: Option<Box<ClaimSummary>>,
 }
 
 /// The response to a claim request that was not refused.

@@ -13,6 +13,7 @@ use sidelock_table::claim::{ClaimSummary, WaitEdge};
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::views::diagnostics::is_complete_cycle;
+use sidelock_telemetry::blame::Blame;
 
 /// Why a claim was not granted, or is not there.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -171,6 +172,10 @@ pub struct LockContention {
     pub lock: LockName,
     /// One of the holders, or the first waiting claim.
     pub holder: Option<Box<ClaimSummary>>,
+    /// The most that is left of the lease of a durable `holder`.
+    pub lease_left: Option<Duration>,
+    /// Who has blocked the wait, if there was one.
+    pub blame: Option<Box<Blame>>,
     /// Number of waiting claims.
     pub waiters: u32,
     /// When trying again may make sense.

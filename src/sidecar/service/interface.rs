@@ -157,6 +157,9 @@ pub trait Sidecar: ClusterScope {
     /// Starts the lease of a bound claim anew. Unlike a renewal, this makes no event and no state record.
     fn extend_bound_lease(&self, id: &ClaimId);
 
+    /// The app has stopped its work, because it could no longer rely on the claim. The end of the claim then counts as a loss.
+    fn report_loss(&self, _id: &ClaimId) {}
+
     /// A bound stream has ended. If the app has closed it, the claim ends. If the connection broke, the claim keeps its
     /// whole lease from now on.
     fn unbind_stream(&self, id: &ClaimId, binding: Binding, closed_by_app: bool);

@@ -74,9 +74,11 @@ impl Table {
             lock: name.clone(),
             holder: self
                 .local_holder(blocker)
-                .unwrap_or_else(|| self.claim_summary(blocker)),
+                .unwrap_or_else(|| self.claim_summary(blocker))
+                .into(),
             holder_count: count(lock.holders.len()),
             waiter_count: count(waiting),
+            lease_left_ms: None,
         }
     }
 

@@ -397,6 +397,11 @@ pub fn longest_prefix<'a, V>(
     None
 }
 
+/// The prefix of the policy that applies to a name. Empty if none does.
+pub fn policy_prefix<'a, V>(policies: &'a BTreeMap<Arc<str>, V>, name: &str) -> &'a str {
+    longest_prefix(policies, name).map_or("", |(prefix, _)| prefix)
+}
+
 fn range_up_to(text: &str) -> (Bound<&str>, Bound<&str>) {
     (Bound::Unbounded, Bound::Included(text))
 }

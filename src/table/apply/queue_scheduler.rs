@@ -67,7 +67,7 @@ impl Table {
     }
 
     /// How many claims are ahead of this position in the longest of the queues.
-    pub(crate) fn claims_ahead(&self, requests: &[LockRequest], position: QueuePosition) -> u32 {
+    pub fn claims_ahead(&self, requests: &[LockRequest], position: QueuePosition) -> u32 {
         let locks = requests
             .iter()
             .filter_map(|request| self.locks.get(&request.name));

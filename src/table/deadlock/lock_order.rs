@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::order_index::{EdgeKey, has_single_lock};
-use crate::apply::policy::longest_prefix;
+use crate::apply::policy::{longest_prefix, policy_prefix};
 use crate::claim::LockRequest;
 use crate::collections::work_budget::WorkBudget;
 use crate::effect::Effect;
@@ -328,8 +328,12 @@ impl Table {
         for LockRequest { name, .. } in requests {
             let declared = longest_prefix(&self.declared_prefixes, name.as_str());
             let declared = declared.map_or("", |(prefix, ())| prefix);
-            let class = if self.has(Feature::RecentOrders) {
-                LockClass::new(name, &self.team_of_claim(claim), declared)
+            let class = if self.has(Feature::PolicyClasses) {
+                // A prefix in `after` needs no policy of its own.
+                let policy = policy_prefix(&self.policies, name.as_str()).max(declared);
+                LockClass::new(name, &self.team_of_claim(claim), policy)
+            } else if self.has(Feature::RecentOrders) {
+                LockClass::of_parts(name, &self.team_of_claim(claim), declared)
             } else {
                 let session = self.sessions.get(&claim.session);
                 let name_prefix = session.map_or("", |it| &it.name_prefix);

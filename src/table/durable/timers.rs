@@ -1,6 +1,9 @@
 //! The leases of the table, and when they end.
 
+use std::time::Duration;
+
 use super::lease::{CONFIRM_TIMEOUT_MS, Lease, LeaseState, LeaseTimer};
+use crate::duration::millis_u32;
 use crate::id::{ClaimRef, Revision};
 use crate::state::lock_table::{ClaimStage, Table};
 use crate::team::TeamClaimId;
@@ -61,6 +64,17 @@ impl Table {
             renewed_at,
             logged_age_ms: self.counters.clock_ms.saturating_sub(lease.clock_ms),
         })
+    }
+
+    /// The most that can be left of a holder's lease, in milliseconds. `age` returns a lower bound for the time since a revision.
+    pub fn lease_left_ms(
+        &self,
+        claim: ClaimRef,
+        age: impl Fn(Revision) -> Duration,
+    ) -> Option<u32> {
+        let timer = self.lease_timer(claim)?;
+        let age = age(timer.renewed_at).max(Duration::from_millis(timer.logged_age_ms));
+        Some(timer.ttl_ms.saturating_sub(millis_u32(age)))
     }
 
     /// Whether a claim has ended for its owner, and only its minimum hold keeps the locks closed.

@@ -22,8 +22,8 @@ pub(crate) fn lock_order_is_valid(table: &Table) -> Result<(), String> {
         let right = before != after
             && edge.count > 0
             && sample.revision.max(edge.last_seen) <= table.counters.revision
-            && is_in_class(&sample.held, before.as_str())
-            && is_in_class(&sample.taken, after.as_str());
+            && is_in_class(table, &sample.held, before.as_str())
+            && is_in_class(table, &sample.taken, after.as_str());
         ensure(right, || {
             format!("the edge from {before} to {after} is invalid: {edge:?}")
         })?;
@@ -128,12 +128,15 @@ pub(crate) fn contended_locks_are_indexed(table: &Table) -> Result<(), String> {
     })
 }
 
-/// Whether the first non-empty part of the lock's name is this class.
-fn is_in_class(lock: &LockName, class: &str) -> bool {
+/// Whether the lock's name starts with this class. Only a policy's prefix can end within a part, and that policy may be gone.
+fn is_in_class(table: &Table, lock: &LockName, class: &str) -> bool {
     let bare = lock.as_str().trim_start_matches('/');
     if bare.is_empty() {
         return lock.as_str() == class;
     }
     let rest = bare.strip_prefix(class);
-    !class.is_empty() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ':']))
+    !class.is_empty()
+        && rest.is_some_and(|rest| {
+            rest.is_empty() || rest.starts_with(['/', ':']) || table.has(Feature::PolicyClasses)
+        })
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use super::history_rings::{ChunkKey, NO_CLASS, Removal};
 use super::lock_table::{HistoryEvent, HistoryRecord, StoredKey, Table};
 use super::record_details::RecordDetails;
+use crate::apply::policy::policy_prefix;
 use crate::claim::{ClaimInfo, EndCause, LockRequest, WaitEdge};
 use crate::id::{ClaimRef, Revision};
-use crate::lock_class::class_prefix;
+use crate::lock_class::{class_prefix, first_part};
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::team::Team;
@@ -50,21 +51,20 @@ impl HistoryEvent {
     }
 }
 
-impl HistoryRecord {
+impl Table {
     /// [`NO_CLASS`] unless all its locks have the same one.
-    pub(crate) fn class(&self) -> &str {
-        let mut classes = self
-            .locks
-            .iter()
-            .map(|it| class_prefix(it.name.as_str(), &self.team.0));
+    fn class_of<'a>(&self, record: &'a HistoryRecord) -> &'a str {
+        let names = record.locks.iter().map(|it| it.name.as_str());
+        let mut classes = names.map(|name| match self.has(Feature::PolicyClasses) {
+            true => class_prefix(name, &record.team.0, policy_prefix(&self.policies, name)),
+            false => first_part(name, &record.team.0),
+        });
         let first = classes.next().flatten();
         first
             .filter(|_| classes.all(|other| other == first))
             .unwrap_or(NO_CLASS)
     }
-}
 
-impl Table {
     /// How many history records are kept. There are more for a while after the number was reduced.
     pub fn history_limit(&self) -> u32 {
         match self.counters.history_limit {
@@ -137,7 +137,7 @@ impl Table {
         let chunk = match self.has(Feature::Rings) {
             true => self
                 .history_rings
-                .chunk_for(&record.team, record.class(), revision),
+                .chunk_for(&record.team, self.class_of(&record), revision),
             false => ChunkKey::of_single_records(&record.team),
         };
         self.count_unstored(record.footprint());
@@ -296,9 +296,8 @@ impl Table {
         let bytes = record.footprint();
         self.history_by_team.remove(&record.team, &at, bytes);
         self.deadlock_records.remove(&at);
-        let mut remove_from =
-            |class: &str| self.history_rings.remove(&record.team, class, at, bytes);
-        let removal = remove_from(record.class()).or_else(|| remove_from(NO_CLASS))?;
+        let name = record.locks.first().map_or(NO_CLASS, |it| it.name.as_str());
+        let removal = self.history_rings.remove(&record.team, name, at, bytes)?;
         match (removal.chunk.is_stored(), removal.ends_chunk) {
             (true, true) => self.dirty_chunks.record_removal(removal.chunk.clone()),
             (true, false) => self.dirty_chunks.insert(removal.chunk.clone()),

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::id::Revision;
@@ -94,16 +95,21 @@ impl HistoryRings {
         ring.bytes += bytes;
     }
 
-    /// `None` unless the record is in the first chunk of this ring.
+    /// `name` is a lock of the record. Its policy may have changed since, so the ring can be that of any prefix of the name.
+    /// `None` unless the record is in the first chunk of its ring.
     pub(crate) fn remove(
         &mut self,
         team: &Team,
-        class: &str,
+        name: &str,
         at: Revision,
         bytes: u64,
     ) -> Option<Removal> {
         let rings = self.0.get_mut(team)?;
-        let class = rings.get_key_value(class)?.0.clone();
+        let mut candidates = rings.range::<str, _>((Bound::Unbounded, Bound::Included(name)));
+        let class = candidates
+            .rfind(|(class, ring)| name.starts_with(&***class) && ring.has_in_first_chunk(at))?
+            .0
+            .clone();
         let ring = rings.get_mut(&class)?;
         let mut first = ring.chunks.first_entry()?;
         let (start, chunk) = (*first.key(), first.get_mut());
@@ -169,6 +175,11 @@ impl HistoryRings {
 }
 
 impl Ring {
+    fn has_in_first_chunk(&self, at: Revision) -> bool {
+        let first = self.chunks.first_key_value();
+        first.is_some_and(|(_, chunk)| chunk.records.binary_search(&at).is_ok())
+    }
+
     fn records(&self) -> impl Iterator<Item = Revision> {
         self.chunks.values().flat_map(|it| &it.records).copied()
     }

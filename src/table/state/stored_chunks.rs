@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::history_rings::{ChunkKey, NO_CLASS};
+use super::history_rings::ChunkKey;
 use super::lock_table::{FreeLock, HistoryRecord, Lock, StoredKey, StoredObject, Table};
 use crate::id::Revision;
 
@@ -63,7 +63,10 @@ impl Table {
         if let Some(record) = Arc::get_mut(&mut record) {
             self.history_by_team.weights().share_text(&mut record.team);
         }
-        let has_class = [NO_CLASS, record.class()].contains(&&*key.class);
+        let has_class = record
+            .locks
+            .iter()
+            .all(|it| it.name.as_str().starts_with(&*key.class));
         has_class
             && record.team == key.team
             && key.start <= at

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::claim::{ClaimInfo, LockRequest};
-use crate::id::LockName;
+use crate::claim::{ClaimInfo, ClaimSummary, LockRequest};
+use crate::id::{ClaimId, LockName};
 
 /// How many locks one reply lists.
 pub const CONTENDED_LOCKS_MAX: usize = 100;
@@ -91,8 +91,10 @@ pub struct WaitSample {
     /// The identity of the sidecar: a host or pod name.
     pub identity: Arc<str>,
     pub wait_time: Duration,
-    /// One of the claims that it waited for.
+    /// The claim to blame for the wait.
     pub blocked_by: Option<Arc<str>>,
+    /// How much of the wait that claim's hold took.
+    pub blocked_for: Duration,
     /// May be empty.
     pub trace_id: Arc<str>,
     /// How long ago the wait ended.
@@ -112,5 +114,43 @@ pub struct FailedAttempts {
     pub refused_tries: u32,
     /// The wait, or the time from the first try to the last.
     pub duration: Duration,
+    pub ended_ago: Duration,
+}
+
+/// Waits for one lock that have ended at a sidecar, outside the cluster's queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalWaits {
+    pub lock: LockName,
+    pub longest: WaitSample,
+    pub other_waits: u64,
+    /// The sum over the other waits.
+    pub other_wait_time: Duration,
+}
+
+/// What the leader knows of the cause of a wait. No decision depends on it, and it is never sent again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WaitReport {
+    /// The waiter, as others see it.
+    pub claim_id: ClaimId,
+    /// The whole id, if the waiter is durable.
+    pub durable_id: Option<ClaimId>,
+    /// The hold to blame for the wait so far.
+    pub blocker: Option<ReportedHold>,
+    /// For how much of the wait the party of `blocker` held the lock.
+    pub party_time: Duration,
+    /// Unless the waiter was granted: the claim that keeps it from its locks now.
+    pub holder: Option<ReportedHold>,
+    /// The most that is left of the lease of a durable `holder`, in milliseconds.
+    pub lease_left_ms: Option<u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReportedHold {
+    /// The position of the lock among the waiter's locks.
+    pub lock_index: u32,
+    pub claim: ClaimSummary,
+    pub is_shared: bool,
+    pub began_ago: Duration,
+    /// Zero if the hold lasts.
     pub ended_ago: Duration,
 }

@@ -90,6 +90,8 @@ pub struct HolderView {
     pub break_requested: bool,
     /// Whether this is the claim that got a delegation. It may have ended since.
     pub is_delegated: bool,
+    /// The most that is left of the lease of a durable claim, in milliseconds. The table states `None`; the query adds it.
+    pub lease_left_ms: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -468,6 +470,7 @@ impl Table {
             value: claim.extras.value.clone(),
             break_requested: *break_requested,
             is_delegated: self.is_delegated(claim_ref),
+            lease_left_ms: None,
         })
     }
 

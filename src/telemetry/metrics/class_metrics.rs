@@ -3,6 +3,8 @@
 //! Only sidecars report them. A sidecar sees every kind of claim and serves one team, while a node misses delegated claims and
 //! shows its metrics to all teams.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +16,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use super::class_selection::ClassSelection;
 use super::registry::Registry;
 use sidelock_platform::clock::Instant;
+use sidelock_table::apply::policy::policy_prefix;
 use sidelock_table::lock_class::class_name;
 
 /// How many classes have series of their own. Each has 29 series, and takes at most 5 KiB.
@@ -33,7 +36,8 @@ pub enum ClassEvent {
     GrantedAfter(Duration),
     TimedOut,
     TryRefused,
-    HoldEnded { held: Duration, is_lost: bool },
+    HoldEnded(Duration),
+    Lost,
 }
 
 pub struct ClassMetrics {
@@ -46,6 +50,8 @@ struct ClassState {
     unclassed: ClassSeries,
     other: Option<ClassSeries>,
     events: u64,
+    /// The prefixes of the policies, by the cluster's names.
+    policies: BTreeMap<Arc<str>, ()>,
     /// The current lock's name in the cluster. Reused, so that an event allocates nothing.
     name: String,
 }
@@ -89,16 +95,21 @@ impl ClassMetrics {
             unclassed: families.create(UNCLASSED),
             other: None,
             events: 0,
+            policies: BTreeMap::new(),
             name: String::new(),
         });
         Self { families, state }
     }
 
-    /// The classes in which these prefixes of policies lie get their series before all others.
-    pub fn prefer<'a>(&self, name_prefix: &str, policies: impl Iterator<Item = &'a str>) {
-        let classes = policies.filter_map(|prefix| class_name(prefix, name_prefix));
-        let classes = classes.map(str::to_owned).collect();
-        self.state.lock().selection.prefer(classes);
+    /// These prefixes of policies make classes, which get their series before all others.
+    pub fn set_policies<'a>(&self, name_prefix: &str, prefixes: impl Iterator<Item = &'a str>) {
+        let state = &mut *self.state.lock();
+        state.policies = prefixes.map(|prefix| (prefix.into(), ())).collect();
+        let classes = state
+            .policies
+            .keys()
+            .filter_map(|it| class_name(it, name_prefix, it));
+        state.selection.prefer(classes.map(str::to_owned).collect());
     }
 
     /// Counts an event once for each class of a claim. Each lock is the prefix that the sidecar adds, and the app's name.
@@ -130,7 +141,8 @@ impl ClassState {
     ) -> &mut ClassSeries {
         self.name.clear();
         self.name.extend([name_prefix, name]);
-        let Some(class) = class_name(&self.name, name_prefix) else {
+        let policy = policy_prefix(&self.policies, &self.name);
+        let Some(class) = class_name(&self.name, name_prefix, policy) else {
             return &mut self.unclassed;
         };
         let own = self.selection.record_use(now, class, |replaced| {
@@ -183,12 +195,8 @@ impl ClassSeries {
             ClassEvent::GrantedAfter(waited) => self.wait.observe(waited.as_secs_f64()),
             ClassEvent::TimedOut => _ = self.timeouts.inc(),
             ClassEvent::TryRefused => _ = self.refused_tries.inc(),
-            ClassEvent::HoldEnded { held, is_lost } => {
-                self.hold.observe(held.as_secs_f64());
-                if is_lost {
-                    self.losses.inc();
-                }
-            }
+            ClassEvent::HoldEnded(held) => self.hold.observe(held.as_secs_f64()),
+            ClassEvent::Lost => _ = self.losses.inc(),
         }
     }
 }
@@ -232,7 +240,7 @@ mod tests {
     fn a_class_with_a_policy_replaces_all_series_of_another() {
         let mut registry = Registry::default();
         let metrics = ClassMetrics::new(&mut registry, 1);
-        metrics.prefer("shop/", ["shop/", "shop/cron/night"].into_iter());
+        metrics.set_policies("shop/", ["shop/", "shop/cron/"].into_iter());
         time_out(&metrics, &["a/1", "cron/1"]);
         assert_classes(&registry, &[UNCLASSED, "shop/cron"]);
     }
@@ -241,7 +249,7 @@ mod tests {
     fn a_limit_of_zero_shows_no_names() {
         let mut registry = Registry::default();
         let metrics = ClassMetrics::new(&mut registry, 0);
-        metrics.prefer("shop/", ["shop/cron/"].into_iter());
+        metrics.set_policies("shop/", ["shop/cron/"].into_iter());
         time_out(&metrics, &["a/1", "cron/1"]);
         assert_classes(&registry, &[UNCLASSED, OTHER_CLASSES]);
     }

@@ -27,10 +27,11 @@ impl Preset {
         }
     }
 
-    pub(crate) fn apply(self, start_span: impl FnOnce()) {
+    pub(crate) fn apply<R>(self, start_span: impl FnOnce() -> R) -> R {
         PRESET.set(self);
-        start_span();
+        let started = start_span();
         PRESET.set(Self::default());
+        started
     }
 }
 

@@ -12,7 +12,7 @@ use opentelemetry::trace::{
     SpanContext, SpanId, SpanKind, Status, TraceContextExt, TraceFlags, TraceId, TraceState,
     TracerProvider,
 };
-use opentelemetry::{Context, Key, Value};
+use opentelemetry::{Context, KeyValue, Value};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{
     IdGenerator, RandomIdGenerator, Sampler, SamplingDecision, SdkTracerProvider, ShouldSample,
@@ -71,6 +71,7 @@ where
         .with_threads(false)
         .with_target(false)
         .with_level(false)
+        .with_tracked_inactivity(false)
         .with_filter(Targets::new().with_target(SPAN_TARGET, LevelFilter::INFO));
     Ok(Some(layer))
 }
@@ -178,13 +179,16 @@ impl PendingSpan {
 }
 
 /// The span of a sampled request or of a part of it. It does nothing if the request is not sampled.
-#[derive(Debug, Clone)]
-pub struct SpanHandle(Span);
+#[derive(Debug, Clone, Default)]
+pub struct SpanHandle(Option<Arc<OpenSpan>>);
 
-impl Default for SpanHandle {
-    fn default() -> Self {
-        Self(Span::none())
-    }
+#[derive(Debug)]
+struct OpenSpan {
+    /// Ends the span when it is dropped.
+    _guard: Span,
+    /// Reaches the span without a lookup in the subscriber.
+    context: Context,
+    start: SystemTime,
 }
 
 impl SpanHandle {
@@ -207,15 +211,10 @@ impl SpanHandle {
 
     /// A child of this span.
     pub fn child(&self, name: &str, id: Option<SpanId>) -> Self {
-        if !self.is_recording() {
+        let Some(open) = &self.0 else {
             return Self::default();
-        }
-        Self::start(
-            name,
-            "internal",
-            &self.0.context(),
-            Preset::with_span_id(id),
-        )
+        };
+        Self::start(name, "internal", &open.context, Preset::with_span_id(id))
     }
 
     /// A span in a new trace that links to all `spans`. If none of them is sampled, this one is not sampled either.
@@ -226,12 +225,13 @@ impl SpanHandle {
         }
         let span = Self::start(name, "internal", &Context::new(), Preset::default());
         for link in links {
-            span.0.add_link(link);
+            span.add_link(Some(link));
         }
         span
     }
 
-    fn start(name: &str, kind: &str, parent: &Context, preset: Preset) -> Self {
+    fn start(name: &str, kind: &str, parent: &Context, mut preset: Preset) -> Self {
+        let start = *preset.start.get_or_insert_with(system_time);
         let span = tracing::info_span!(
             target: "sidelock::trace",
             parent: None,
@@ -243,20 +243,31 @@ impl SpanHandle {
             return Self::default(); // The exporting layer is not installed.
         }
         // Reading the context starts the span at once.
-        preset.apply(|| drop(span.context()));
-        Self(span)
+        let context = preset.apply(|| span.context());
+        Self(Some(Arc::new(OpenSpan {
+            _guard: span,
+            context,
+            start,
+        })))
+    }
+
+    /// Ends the span with this length, whenever that is called.
+    pub fn end_after(self, length: Duration) {
+        if let Some(open) = &self.0 {
+            open.context.span().end_with_timestamp(open.start + length);
+        }
     }
 
     /// Whether the request is sampled.
     pub fn is_recording(&self) -> bool {
-        !self.0.is_none()
+        self.0.is_some()
     }
 
     /// Sets an attribute. `names.rs` lists the keys.
     pub fn set_attribute(&self, key: &'static str, value: impl Into<Value>) {
-        if self.is_recording() {
-            self.0
-                .set_attribute(Key::from_static_str(key), limit_length(value.into()));
+        if let Some(open) = &self.0 {
+            let attribute = KeyValue::new(key, limit_length(value.into()));
+            open.context.span().set_attribute(attribute);
         }
     }
 
@@ -265,10 +276,14 @@ impl SpanHandle {
         self.set_attribute(key, number.try_into().unwrap_or(i64::MAX));
     }
 
-    /// Names the claim that blocks this one, and links to its span `lock.hold` if it is sampled.
-    pub fn set_blocker(&self, blocker: &ClaimSummary) {
+    /// Names the claim that blocks this one, and links to its span `lock.hold` if it is sampled. `blocked_for` is `None`
+    /// without a wait.
+    pub fn set_blocker(&self, blocker: &ClaimSummary, blocked_for: Option<Duration>) {
         if !self.is_recording() {
             return;
+        }
+        if let Some(time) = blocked_for {
+            self.set_attribute(names::LOCK_HOLDER_DURATION, time.as_secs_f64());
         }
         let info = &blocker.info;
         let app = info.app.as_deref();
@@ -294,8 +309,8 @@ impl SpanHandle {
 
     /// Links to a span, if there is one.
     pub fn add_link(&self, to: Option<SpanContext>) {
-        if let Some(to) = to.filter(|_| self.is_recording()) {
-            self.0.add_link(to);
+        if let (Some(open), Some(to)) = (&self.0, to) {
+            open.context.span().add_link(to, Vec::new());
         }
     }
 
@@ -306,8 +321,8 @@ impl SpanHandle {
 
     /// Marks a failure that the caller did not cause.
     pub fn set_error(&self, why: impl Into<String>) {
-        if self.is_recording() {
-            self.0.set_status(Status::error(why.into()));
+        if let Some(open) = &self.0 {
+            open.context.span().set_status(Status::error(why.into()));
         }
     }
 
@@ -328,8 +343,7 @@ impl SpanHandle {
     }
 
     fn span_context(&self) -> Option<SpanContext> {
-        self.is_recording()
-            .then(|| self.0.context().span().span_context().clone())
+        Some(self.0.as_ref()?.context.span().span_context().clone())
     }
 }
 

@@ -4,7 +4,8 @@ use super::error::require;
 use super::field::{fields, micros};
 use crate::{convert_struct, v1};
 use sidelock_table::views::contention::{
-    ContendedLock, ContentionTotals, ContentionView, FailedAttempts, TimeWindow, WaitSample,
+    ContendedLock, ContentionTotals, ContentionView, FailedAttempts, LocalWaits, ReportedHold,
+    TimeWindow, WaitReport, WaitSample,
 };
 
 fields! {
@@ -44,6 +45,7 @@ convert_struct!(WaitSample <=> v1::WaitSample {
     identity,
     wait_time: waited_us as micros,
     blocked_by,
+    blocked_for: blocked_us as micros,
     trace_id,
     ended_ago: ago_us as micros,
 });
@@ -55,4 +57,25 @@ convert_struct!(FailedAttempts <=> v1::FailedAttempts {
     refused_tries,
     duration: duration_us as micros,
     ended_ago: ago_us as micros,
+});
+convert_struct!(LocalWaits <=> v1::LocalWaits {
+    lock,
+    longest,
+    other_waits,
+    other_wait_time: other_waited_us as micros,
+});
+convert_struct!(WaitReport <=> v1::WaitReport {
+    claim_id,
+    durable_id,
+    blocker,
+    party_time: party_us as micros,
+    holder,
+    lease_left_ms,
+});
+convert_struct!(ReportedHold <=> v1::ReportedHold {
+    lock_index,
+    claim,
+    is_shared,
+    began_ago: began_ago_us as micros,
+    ended_ago: ended_ago_us as micros,
 });

@@ -70,6 +70,7 @@ impl From<&HolderView> for v1::Holder {
             value: view.value.encode(),
             break_requested: view.break_requested,
             is_delegated: view.is_delegated,
+            lease_left_ms: view.lease_left_ms,
         }
     }
 }
@@ -90,6 +91,7 @@ impl TryFrom<v1::Holder> for HolderView {
             value: holder.value.map(Into::into),
             break_requested: holder.break_requested,
             is_delegated: holder.is_delegated,
+            lease_left_ms: holder.lease_left_ms,
         })
     }
 }

@@ -192,7 +192,8 @@ convert_enum!(PreviousState <=> v1::PreviousState, else Missing { Held, Waiting,
 convert_wrapper!(Refusal <=> v1::Refusal.refusal, else Missing);
 
 convert_oneof!(Refusal <=> v1::refusal::Refusal, in Refusal {
-    Held { lock, holder, holder_count: holders, waiter_count: waiters } <=> Held(v1::Held),
+    Held { lock, holder, holder_count: holders, waiter_count: waiters, lease_left_ms }
+        <=> Held(v1::Held),
     LockDelay { lock, delay_ms } <=> LockDelay(v1::LockDelay),
     SemaphoreLimit { lock, limit } <=> SemaphoreLimit(v1::SemaphoreLimit),
     QueueFull { lock, waiters_max, policy_prefix: policy; unset consents }

@@ -35,6 +35,7 @@ pub fn frame(dice: &mut Dice, received: &mut ReceivedFrames) -> v1::CoreFrame {
         replies: (0..dice.below(3)).map(|_| reply(dice, received)).collect(),
         events: (0..dice.below(3)).map(|_| event(dice, received)).collect(),
         queries: (0..dice.below(2)).map(|_| answer(dice, received)).collect(),
+        wait_reports: Vec::new(),
         closed_locks: received
             .revision
             .is_multiple_of(4)

@@ -335,5 +335,6 @@ pub fn frame(dice: &mut Dice, known: &KnownState) -> v1::SidecarFrame {
             .collect(),
         queries: Vec::new(),
         attempts: Vec::new(),
+        local_waits: Vec::new(),
     }
 }

@@ -2,6 +2,7 @@
 
 mod async_releases;
 mod batched_waiters;
+mod blame;
 mod claim_ids;
 mod deferred_waiters;
 mod delegations;
@@ -10,6 +11,7 @@ mod durable;
 mod durable_waiters;
 mod leader_changes;
 mod leases;
+mod losses;
 mod many_claims;
 mod memory;
 mod min_hold;

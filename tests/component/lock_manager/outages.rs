@@ -490,6 +490,7 @@ fn without_a_cluster_a_cached_read_shows_own_and_other_holders() {
 fn other_holder() -> HolderView {
     HolderView {
         is_delegated: false,
+        lease_left_ms: None,
         claim: ClaimRef {
             session: SessionId(999),
             seq: Seq(1),

@@ -1,6 +1,7 @@
 //! The classes of a team's locks share its history (rule T15 of `docs/internals/protocol.md`).
 
 use sidelock_table::claim::EndCause;
+use sidelock_table::command::{Command, Policy};
 use sidelock_table::id::{Revision, SessionId};
 use sidelock_table::state::lock_table::StoredKey;
 use sidelock_table::version::NEWEST;
@@ -96,6 +97,50 @@ fn endless_classes_take_neither_endless_memory_nor_the_share_of_others() {
             |key: &_| matches!(key, StoredKey::HistoryChunk(_) | StoredKey::HistoryGap(_));
         let objects = test.table.objects().filter(|(key, _)| is_history(key));
         assert!(objects.count() < 75);
+        test.check_whole();
+    }
+}
+
+#[test]
+fn a_policy_gives_its_prefix_a_history_of_its_own_once_the_upgrade_is_finalized() {
+    for (version, prefix, kept) in [
+        (NEWEST, "prod/lock:", 2),
+        (NEWEST, "prod/db1/", 2),
+        (5, "prod/lock:", 0),
+        (5, "prod/db1/", 0),
+    ] {
+        let (mut test, prod, _) = two_teams(version);
+        test.apply(limit_history(20));
+        test.policy("prod/lock:orders:", Policy::default());
+        use_locks(&mut test, prod, &[&format!("{prefix}cron:report")]);
+        for number in 0..30 {
+            use_locks(&mut test, prod, &[&format!("{prefix}orders:{number}")]);
+        }
+        assert_eq!(
+            read(&test, &format!("{prefix}cron:")).0,
+            kept,
+            "{prefix} at {version}"
+        );
+        test.check_whole();
+    }
+}
+
+#[test]
+fn records_leave_the_ring_that_they_joined_under_earlier_policies() {
+    let (mut test, prod, _) = two_teams(5);
+    test.apply(limit_history(20));
+    for policy in [
+        "prod/lock:orders:",
+        "prod/lock:orders:1",
+        "prod/lock:orders:12",
+        "prod/",
+    ] {
+        for _ in 0..30 {
+            use_locks(&mut test, prod, &["prod/lock:orders:12"]);
+        }
+        assert_eq!(read(&test, "prod/lock:orders:12"), (20, true));
+        test.apply(Command::SetTableVersion(NEWEST));
+        test.policy(policy, Policy::default());
         test.check_whole();
     }
 }

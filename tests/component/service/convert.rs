@@ -257,9 +257,10 @@ fn refusal() -> impl Strategy<Value = Refusal> {
         (lock_name(), claim_summary(), any::<u32>(), any::<u32>()).prop_map(
             |(lock, holder, holders, waiters)| Refusal::Held {
                 lock,
-                holder,
+                holder: Box::new(holder),
                 holder_count: holders,
                 waiter_count: waiters,
+                lease_left_ms: holders.checked_sub(waiters)
             }
         ),
         (lock_name(), any::<u32>())
@@ -419,6 +420,7 @@ fn holder() -> impl Strategy<Value = HolderView> {
         .prop_map(
             |(summary, mode, token, metadata, value, break_requested)| HolderView {
                 is_delegated: value.is_none(),
+                lease_left_ms: None,
                 claim: summary.claim,
                 info: summary.info,
                 identity: summary.identity,

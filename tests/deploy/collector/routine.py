@@ -1,4 +1,4 @@
-"""With the default sampler, renewals, keep-alives and polling start no trace unless they fail."""
+"""With the default sampler, renewals, releases, keep-alives and polling start no trace unless they fail."""
 
 import collections
 import contextlib
@@ -14,7 +14,7 @@ from sampling import Claim
 
 ENVIRONMENT: dict[str, str] = {}
 POLLED = ["/ui/", "/ui/live", "/v1/history", "/v1/locks", "/v1/held-locks", "/v1/contention", "/v1/locks/a/why",
-          "/v1/locks/a/history", "/v1/locks/a/events", "/v1/clients/app/events"]
+          "/v1/locks/a", "/v1/locks/a/history", "/v1/locks/a/events", "/v1/clients/app/events"]
 EXTEND = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], 90000) end return 0"
 # A command, its reply, and whether it starts a trace.
 REDIS = [
@@ -29,7 +29,7 @@ REDIS = [
     ("PEXPIRE,key,100000", "+QUEUED", False),
     ("EXEC", "*1 :1", False),
     ("EVAL,EXTEND,1,key,other", ":0", True),
-    ("DELIFEQ,key,me", ":1", True),
+    ("DELIFEQ,key,me", ":1", False),
     ("EXPIRE,key,60", ":0", True),
 ]
 
@@ -72,8 +72,8 @@ class Scenario:
         spans = [it for it in received.spans(self.collector.traces) if it["service"] == "sidelock-sidecar"]
         roots = collections.Counter(it["name"] for it in spans if not it["parent"])
         right = collections.Counter(f"redis {command.split(',')[0]}" for command, _, is_traced in REDIS if is_traced)
-        right.update({"DELETE /v1/claims/{claim_id}": 2, "POST /v1/claims/{claim_id}/renew": 2, "POST /v1/clients/{client_id}/renew": 1})
-        yield "only takes, releases and failures start traces", roots, right
+        right.update({"POST /v1/claims/{claim_id}/renew": 2, "POST /v1/clients/{client_id}/renew": 1})
+        yield "only takes and failures start traces", roots, right
         renewals = [(it["attributes"]["http.response.status_code"], it["parent"]) for it in spans if "{claim_id}/renew" in it["name"]]
         yield "a renewal joins the trace of its app", sorted(renewals), [("200", "2" * 16)] * 2 + [("410", "")] * 2
         errors = [(it["attributes"].get("url.path"), it["attributes"]["error.type"]) for it in spans if "error.type" in it["attributes"] and "POST" in it["name"]]

@@ -104,14 +104,12 @@ class Scenario:
     def judge_long_waits(self, spans: list[dict]) -> Iterator[tuple[str, object, object]]:
         def describe(trace: str) -> list[tuple]:
             keys = ("lock.outcome", "lock.holder.identity", "lock.holder.call_site")
-            return [(*map(it["attributes"].get, keys), it["to"] - it["from"] >= 1e9, [to for to, _ in it["links"]])
+            return [(*map(it["attributes"].get, keys), it["attributes"]["lock.wait.duration"] >= 1, [to for to, _ in it["links"]])
                     for it in spans if it["trace"] == trace]
 
         for holder, waiter in self.pairs:
             identity = "shop/till" if waiter.sidecar is self.one else self.one.identity
             right = ("granted", identity, CALL_SITE, True, [holder.trace] if holder.is_sampled else [])
-            if holder.lock.startswith("delegated/"):  # the cluster knows only the sidecar, and its first claim
-                right = ("granted", identity, None, True, [])
             yield f"the long wait for {waiter.lock} names its holder", describe(waiter.trace), [right]
         for claim in self.timeouts:
             right = ("wait-timeout", self.one.identity, CALL_SITE, True, [])

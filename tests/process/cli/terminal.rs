@@ -195,11 +195,31 @@ fn dev_logs_events_with_the_option() {
 }
 
 #[test]
-fn run_says_whom_it_waits_for_only_on_a_terminal() {
+fn run_names_the_holder_at_once_on_a_terminal_and_otherwise_when_its_wait_fails() {
     let dev = Dev::start(&[]);
     let held = dev.json(&["acquire", "a/b", "--ttl", "1h", "--json"]);
     let piped = dev.run_command(&["run", "-w", "1", "a/b", "--", "true"]);
-    assert_eq!((piped.status.code(), piped.stderr), (Some(1), Vec::new()));
+    let text = String::from_utf8(piped.stderr).unwrap();
+    assert_eq!(
+        (piped.status.code(), text.lines().count()),
+        (Some(1), 1),
+        "{text}"
+    );
+    assert!(
+        text.contains("held by sidelock acquire") && text.contains("durable, expires in"),
+        "{text}"
+    );
+    for quiet in [&["-n"][..], &["-w", "100ms", "-E", "1"]] {
+        let piped = dev.run_command(&[&["run"], quiet, &["a/b", "--", "true"]].concat());
+        assert_eq!((piped.status.code(), piped.stderr), (Some(1), Vec::new()));
+    }
+    for view in [&["list"][..], &["get", "a/b"], &["why", "a/b"]] {
+        let text = String::from_utf8(dev.run_command(&[&["locks"], view].concat()).stdout).unwrap();
+        assert!(
+            text.contains("durable,") && text.contains("expires"),
+            "{text}"
+        );
+    }
     let mut terminal =
         Terminal::start(&format!("$sidelock run --url {} a/b -- echo done", dev.url));
     terminal.wait_for("sidelock: waiting for a/b: held by sidelock acquire");

@@ -1,4 +1,4 @@
-"""The intended differences between the kinds of claim. docs/internals/claim-kinds.md must list exactly these."""
+"""The intended differences between the kinds of claim. docs/reference/claim-kinds.md must list exactly these."""
 
 import dataclasses
 import difflib
@@ -7,7 +7,7 @@ import pathlib
 
 from pykit import ROOT
 
-PAGE = "docs/internals/claim-kinds.md"
+PAGE = "docs/reference/claim-kinds.md"
 HEADER = ["| kind | differs in | how |", "|---|---|---|"]
 # What the page calls a promise whose name only the tests know. No two promises share a title, so that the page changes
 # whenever a difference covers other promises.
@@ -98,7 +98,7 @@ OUTLIVES_DRAIN = Difference(
     "A sidecar that shuts down does not wait for the claim to be released. The claim keeps its lock.")
 ID_CROSSES_PREFIXES = Difference(
     ["durable"], ["own team only"],
-    "If the claim has a [random id](security.md#claim-ids), a caller who knows that id can reach the claim"
+    "If the claim has a [random id](../operate/security.md#claim-ids), a caller who knows that id can reach the claim"
     " through a sidecar with another name prefix. Access rules can forbid this.")
 PUBLIC_VALUE = Difference(
     ["Redis"], ["lists"],

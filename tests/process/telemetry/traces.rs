@@ -117,6 +117,12 @@ async fn contended(protocol: &str) {
     );
     let spans = collector.spans();
     let names: Vec<&str> = spans.iter().map(|(_, span)| span.name.as_str()).collect();
+    assert!(
+        !names
+            .iter()
+            .any(|it| it.starts_with("DELETE") || it.starts_with("GET /v1/locks")),
+        "{names:?}"
+    );
     let entry = spans.iter().find(|(_, span)| span.name == "raft.entry");
     let (_, entry) = entry.unwrap_or_else(|| panic!("an entry has a trace of its own: {names:?}"));
     let operation = |trace: &Trace| trace.find("sidelock-core", "lock.operation").cloned();
@@ -203,6 +209,12 @@ fn check_contended(holder: &Trace, waiter: &Trace) {
         .find("sidelock-core", "lock.wait")
         .expect("a wait in the core");
     assert!(links_to(wait, hold));
+    assert_eq!(
+        wait.start_time_unix_nano, wait.end_time_unix_nano,
+        "one wait is one bar"
+    );
+    assert!(text(&acquire.attributes, names::LOCK_HOLDER_DURATION).is_some());
+    assert_eq!(text(&acquire.attributes, "busy_ns"), None);
     let attribute = |span: &Span, name: &str| text(&span.attributes, name).unwrap_or_default();
     assert_eq!(attribute(acquire, names::LOCK_NAME), "orders/42");
     assert_eq!(attribute(acquire, names::LOCK_MODE), "exclusive");
@@ -294,10 +306,8 @@ async fn the_sampler_decides_if_the_app_sends_no_traceparent() {
     .await;
     let url = processes.sidecar("pod").await;
     for turn in 0..20 {
-        processes
-            .get(&format!("{url}/v1/locks/{turn}"))
-            .await
-            .expect("a lock");
+        let id = format!("untraced-{turn}");
+        assert_eq!(processes.claim(&url, &id, waiting(&id, 0), "").await.0, 201);
     }
     processes
         .claim(&url, "sampled", waiting("a", 0), HOLDER)
@@ -311,6 +321,12 @@ async fn the_sampler_decides_if_the_app_sends_no_traceparent() {
                 .map(drop)
         })
         .await;
-    let locks = |span: &Span| span.name == "GET /v1/locks/{name}";
-    assert!(!collector.spans().iter().any(|(_, span)| locks(span)));
+    let spans = collector.spans();
+    assert_eq!(
+        spans
+            .iter()
+            .filter(|(_, it)| it.name == "lock.acquire")
+            .count(),
+        1
+    );
 }

@@ -1,7 +1,9 @@
 //! Finds inversions of the lock order by brute force. This file shares no code with the lock table.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use sidelock_table::command::Policy;
 use sidelock_table::id::LockName;
 
 use super::reference_model::Claim;
@@ -21,6 +23,7 @@ impl LockOrder {
         &mut self,
         claims: &[Claim],
         claim: &Claim,
+        policies: &[(Arc<str>, Policy)],
         version: u32,
     ) -> Vec<(Edge, usize)> {
         let same = |other: &&Claim| {
@@ -31,12 +34,12 @@ impl LockOrder {
             .iter()
             .filter(same)
             .flat_map(|other| &other.locks)
-            .map(|request| class(&request.name, version))
+            .map(|request| class(&request.name, policies, version))
             .collect();
         let taken: BTreeSet<String> = claim
             .locks
             .iter()
-            .map(|request| class(&request.name, version))
+            .map(|request| class(&request.name, policies, version))
             .collect();
         let mut inverted = Vec::new();
         for before in &held {
@@ -69,8 +72,18 @@ impl LockOrder {
     }
 }
 
-fn class(name: &LockName, version: u32) -> String {
+fn class(name: &LockName, policies: &[(Arc<str>, Policy)], version: u32) -> String {
     let is_separator = |it| it == '/' || (it == ':' && version >= 5);
     let first = name.as_str().split(is_separator).next();
-    first.expect("split() returns at least one part").to_owned()
+    let first = first.expect("split() returns at least one part");
+    let prefixes = policies.iter().map(|(prefix, _)| &**prefix);
+    let policy = prefixes
+        .filter(|it| version >= 6 && !it.is_empty() && name.as_str().starts_with(it))
+        .max();
+    match policy {
+        Some(policy) if first == name.as_str() || policy.len() > first.len() => {
+            policy.trim_end_matches(is_separator).to_owned()
+        }
+        _ => first.to_owned(),
+    }
 }

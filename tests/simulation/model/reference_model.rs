@@ -708,9 +708,10 @@ impl ReferenceModel {
         let holder = named.or_else(first).expect("another claim blocks this one");
         Refusal::Held {
             lock,
-            holder: super::outcome::claim_summary(holder),
+            holder: Box::new(super::outcome::claim_summary(holder)),
             holder_count: count(false),
             waiter_count: count(true),
+            lease_left_ms: None,
         }
     }
 
@@ -742,9 +743,9 @@ impl ReferenceModel {
                 other.overtakes += 1;
             }
         }
-        let inversions = self
-            .lock_order
-            .record_grant(&self.claims, &claim, self.table_version);
+        let inversions =
+            self.lock_order
+                .record_grant(&self.claims, &claim, &self.policies, self.table_version);
         let inversions = inversions.into_iter();
         self.effects
             .extend(inversions.map(|(edge, len)| ComparedEffect::Inverted(edge, len)));

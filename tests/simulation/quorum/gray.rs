@@ -52,7 +52,7 @@ struct Row {
     /// Gets the index of the leader.
     inject: fn(&mut World, usize),
     leader: Leader,
-    /// See the limits of the guarantee in docs/safety.md.
+    /// See the limits of the guarantee in docs/reference/guarantees.md.
     covers_durable_claims: bool,
 }
 

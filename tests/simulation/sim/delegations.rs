@@ -228,7 +228,7 @@ fn a_busy_lock_returns_to_its_rate_after_an_interruption() {
         let rng = &mut jobs.world.rng;
         let (commit_ms, overload) = (rng.random_range(4..=20), rng.random_range(2..=6));
         let (rate, hold_ms) = (overload * 1_000 / commit_ms, rng.random_range(1..3_000));
-        println!(
+        let case = format!(
             "seed {seed}: {rate} jobs a second, commits of {commit_ms} ms, a hold of {hold_ms} ms"
         );
         jobs.world.log.commit_ms = Some(commit_ms.into());
@@ -243,7 +243,7 @@ fn a_busy_lock_returns_to_its_rate_after_an_interruption() {
             let it = run(jobs, 300);
             assert!(
                 it.failed == 0 && it.local == it.granted && it.local > 0,
-                "after {after}: {it:?}"
+                "{case}; after {after}: {it:?}"
             );
             meanwhile
         };
@@ -253,7 +253,7 @@ fn a_busy_lock_returns_to_its_rate_after_an_interruption() {
         let read = expect_recovery(&mut jobs, "a read");
         assert!(
             read.failed == 0 && read.granted - read.local <= 20,
-            "{read:?}"
+            "{case}: {read:?}"
         );
         jobs.start(Job {
             hold_ms,

@@ -81,7 +81,9 @@ impl World {
         let (now, role) = (at(self.now), self.role());
         if self.log.next_tick <= now {
             self.log.next_tick = now + TICK_INTERVAL;
-            self.leader.tick(now, role, &mut self.log.proposals);
+            for event in self.leader.tick(now, role, &mut self.log.proposals) {
+                self.send_effect(&event);
+            }
         }
         loop {
             (0..PODS).for_each(|pod| self.serve_stream(pod));

@@ -92,16 +92,17 @@ pub fn queueing(lock: &str, wait: u64) -> ClaimRequest {
 pub fn held_by_other() -> Refusal {
     Refusal::Held {
         lock: LockName::parse("a").expect("valid"),
-        holder: ClaimSummary {
+        holder: Box::new(ClaimSummary {
             claim: ClaimRef {
                 session: SessionId(99),
                 seq: Seq(1),
             },
             info: ClaimInfo::new(id("other")),
             identity: Arc::from("elsewhere"),
-        },
+        }),
         holder_count: 1,
         waiter_count: 0,
+        lease_left_ms: None,
     }
 }
 

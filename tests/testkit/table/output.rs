@@ -92,6 +92,7 @@ impl Script {
                 holder,
                 holder_count: holders,
                 waiter_count: waiters,
+                lease_left_ms: _,
             } => format!(
                 "{lock} has {} (holders={holders} waiters={waiters})",
                 self.claim_name(holder.claim)

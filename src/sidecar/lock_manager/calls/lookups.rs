@@ -145,6 +145,9 @@ impl Step<'_> {
                 .view_in_outage(id, &access)
                 .ok_or_else(|| outage.clone().into()),
         };
+        if let (Ok(view), Access::Renew { .. } | Access::Release(_)) = (&view, &access) {
+            self.telemetry.record_use(view);
+        }
         // The app may rely on the grant from now on.
         if let Some(key) = key.filter(|_| view.as_ref().is_ok_and(|it| !it.tokens.is_empty())) {
             self.claims.mark_shown(key);

@@ -133,6 +133,14 @@ impl LockManager {
         }
     }
 
+    /// See [`crate::service::Sidecar::report_loss`].
+    pub fn report_loss(&mut self, now: Instant, id: &ClaimId) {
+        if let Some(key) = self.find_claim(now, id) {
+            self.claims.mark_lost_for_app(key);
+            self.telemetry.record_use(&self.view(now, key));
+        }
+    }
+
     /// A stream of a claim is gone. If the app has closed it, the claim ends.
     pub fn unbind_stream(
         &mut self,

@@ -83,6 +83,9 @@ impl LockManager {
         for response in frame.renewal_responses {
             self.step_if_attached(now, stream, |step| step.handle_renewal_response(response));
         }
+        for report in frame.wait_reports {
+            self.step_if_attached(now, stream, |step| step.handle_wait_report(report));
+        }
         // Events come before the replies of the same frame, so that a release that finds no claim knows the reason. The
         // end of the session comes last, because nothing counts after it.
         let is_end = |event: &Effect| matches!(event, Effect::SessionEnded { .. });

@@ -91,6 +91,7 @@ impl Step<'_> {
 
     /// A claim has stopped waiting. Deferred claims may take its place.
     pub fn record_wait_outcome(&mut self, key: ClaimKey, how: WaitOutcome) {
+        self.settle_blame(key);
         if let Some(claim) = self.claims.get(key) {
             // Their timers request them, because a request that fails at once would end a wait again.
             for successor in self.long_queues.record_outcome(self.now, key, claim, how) {

@@ -148,16 +148,31 @@ impl Step<'_> {
     /// Every claim ends here. Notifies the cluster if the ending has a cause and the cluster knows the claim.
     fn apply_ending(&mut self, key: ClaimKey, ending: Ending) {
         self.moving_claims.forget_slot(key);
+        let waits_here = self
+            .claims
+            .is(key, |it| it.is_deferred() || it.local_lock().is_some());
         let Some(ended) = self.claims.end(self.now, key, ending) else {
             return;
         };
         match ended.held {
             None => self.record_wait_outcome(key, wait_outcome(ended.terms.reason)),
             Some(Duration::ZERO) => {}
-            Some(held) => self.errors.record_hold(held),
+            Some(held) => {
+                self.errors.record_hold(held);
+                self.remember_hold(key, held);
+            }
         }
         let claim = self.claims.get(key).expect("it has just ended");
-        self.telemetry.record_end(claim, &ended.terms, ended.held);
+        match ended.held {
+            None => self
+                .telemetry
+                .record_abandoned_wait(claim, &ended.terms, waits_here),
+            Some(held) => {
+                let is_session_safe = self.session.safe_deadline(self.now).is_some();
+                self.telemetry
+                    .record_hold_end(claim, &ended.terms, held, is_session_safe);
+            }
+        }
         if claim.is_durable() {
             return self.end_cluster_lease(key, ending, ended.terms.cause);
         }

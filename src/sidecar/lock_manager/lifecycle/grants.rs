@@ -38,6 +38,7 @@ impl Step<'_> {
         let Some(claim) = self.claims.get(key) else {
             return;
         };
+        self.blockers.add_waiter(key, &claim.request.locks);
         if is_first && !claim.request.is_candidate() {
             let lock = &claim.request.locks[0].name;
             self.telemetry

@@ -1,6 +1,7 @@
 //! What happens to every kind of claim. The usual path is `admission.rs`, `grants.rs`, `ends.rs`.
 
 mod admission;
+mod blame;
 mod deferred_waiters;
 mod drain;
 mod ends;

@@ -157,6 +157,7 @@ impl Step<'_> {
             return ClaimError::NotFound(claim.id.clone());
         };
         let mut contention = self.errors.contention(lock, holder, waiters);
+        self.explain_timeout(key, claim, &mut contention);
         contention.is_own_lock = self.waits_for_itself(key);
         ClaimError::WaitTimeout { waited, contention }
     }

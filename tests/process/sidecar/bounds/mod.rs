@@ -1,4 +1,4 @@
-//! Runs a node and two sidecars through small bounds, round after round. `docs/internals/limits.md` says which bounds.
+//! Runs a node and two sidecars through small bounds, round after round. `docs/internals/architecture.md` says which bounds.
 //!
 //! The node runs in the test's process, whose memory is measured. So this must stay the only slow test of this program.
 

@@ -21,7 +21,10 @@ def compare(deployment: Deployment, team: Team, check: Comparison) -> None:
         own = [it for it in items if it["owner"] == claim.owner]
         if claim.has_held or not check.holds("lists each claim that got no lock", claim, bool(own), "no record"):
             continue
-        if claim.has_waited:
+        if claim.is_durable and claim.outcome == "hang-up":  # The command that gives the claim back has no duration.
+            events = [it["event"] for it in read(team, "table") if it["owner"] == claim.owner and "time" in it]
+            check.equal("dates both ends of the wait", claim, events, ["queued", "left"])
+        elif claim.has_waited:
             check.within_ms("has the time waited in vain", claim, own[-1].get("waited_ms"), team.record.wait(claim).length)
         else:
             check.equal("counts refused tries", claim, own[-1].get("refused_tries"), 1)

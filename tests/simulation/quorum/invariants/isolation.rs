@@ -19,10 +19,12 @@ pub fn check_view(
     if view.locks != request.locks && !view.locks.is_empty() {
         return Err(format!("an app sees another claim under its id: {view:?}"));
     }
-    let blocker = view
-        .queue_entry
-        .as_ref()
-        .and_then(|it| it.blocked_by.as_ref());
+    let blocker = view.queue_entry.as_ref().and_then(|it| {
+        it.blame
+            .as_ref()
+            .map(|blame| &blame.hold.claim)
+            .or(it.first_blocker.as_deref())
+    });
     check_blocker(model, number, blocker)
 }
 
@@ -32,6 +34,11 @@ pub fn check_error(model: &Model, number: ClaimNumber, error: &ClaimError) -> Re
     let may_collide = shared_at.is_some_and(|version| version < Feature::Teams.since());
     match error {
         ClaimError::Held(contention) | ClaimError::WaitTimeout { contention, .. } => {
+            check_blocker(
+                model,
+                number,
+                contention.blame.as_ref().map(|it| &it.hold.claim),
+            )?;
             check_blocker(model, number, contention.holder.as_deref())
         }
         ClaimError::Conflict(_)

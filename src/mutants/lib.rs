@@ -124,28 +124,28 @@ mutants! {
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
     /// The long poll of a durable waiter stays with a leader that was replaced.
-    WaitsStayWithOldLeader by "quorum 45",
+    WaitsStayWithOldLeader by "quorum 54",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 80",
+    ReconfirmedGrantKept by "quorum 142",
     /// The table drops the value and the lease with which a waiting claim is renewed.
-    WaiterRenewalDropped by "quorum 0",
+    WaiterRenewalDropped by "quorum 1",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
-    ShorterTtlForgotten by "quorum 5",
+    ShorterTtlForgotten by "quorum 3",
     /// Until an upgrade is finalized, the release of one team ends another team's claim with the same id.
     ReleaseCrossesTeams by "quorum 4",
     /// A queued release ends whichever claim has its id by then.
     ReleaseFollowsId by "service a_queued_release_does_not_end_the_next_claim_with_its_id",
     // Lists.
     /// Unused delegations that slide into a page are listed as held.
-    UnusedDelegationListed by "quorum 6",
+    UnusedDelegationListed by "quorum 1",
     /// Locks are delegated again while a list resolves their delegations.
     DelegatedDuringList by "service no_lock_is_delegated_while_a_list_covers_it",
     /// The list of contended locks lacks those whose waiters are all within one sidecar.
-    ListMissesLocalWaiters by "quorum 2",
+    ListMissesLocalWaiters by "quorum 6",
     /// The wait-for graph lacks the waiters within a sidecar.
-    GraphMissesLocalWaiters by "quorum 2",
+    GraphMissesLocalWaiters by "quorum 4",
     /// An app learns that its claim is queued while the claim waits behind its sidecar's request, where no read finds it.
-    BatchedWaiterAcknowledged by "quorum 11",
+    BatchedWaiterAcknowledged by "quorum 12",
     // Policies.
     /// An identity can have more live claims than its policy allows.
     QuotaIgnored by "rules an_identity_has_at_most_the_claims_that_the_policy_allows",
@@ -165,7 +165,7 @@ mutants! {
     /// A cluster opens a slot at an epoch that it has seen before.
     SlotOpenedTwice by "rules a_slot_opens_only_at_a_greater_epoch",
     /// An operator gets the handover of another operator's move.
-    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 32",
+    ForeignHandoverReturned by "quorum a_fleet_under_faults_keeps_every_guarantee 50",
     /// The next cluster of a slot continues with its own tokens.
     MovedTokensRepeat by "rules tokens_increase_across_moves",
     /// A cluster grants locks of slots that it has given away.
@@ -177,7 +177,7 @@ mutants! {
     /// A sidecar calls a claim unknown although a cluster that may have it does not answer.
     SilentClusterIgnored by "fleet a_claim_at_a_silent_cluster_is_not_unknown",
     /// An attempt that has left its id free answers for the id, although a cluster with a later claim is silent.
-    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee 57",
+    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee 59",
     // Queues.
     /// The waiting claims of an expired session stay in the queue.
     EndedSessionStaysQueued by "model",
@@ -231,11 +231,11 @@ mutants! {
     /// The table delegates a lock that has a lock-delay.
     LockWithDelayDelegated by "rules locks_with_a_lock_delay_are_not_delegated",
     /// The sidecar keeps a delegation after its session has ended.
-    DelegationOutlivesSession by "sim",
+    DelegationOutlivesSession by "sim 485",
     /// An owner that has a claim gets a second one under a delegation.
     OwnerHasTwoHere by "lock_manager an_owner_with_a_local_grant_gets_no_second_one_locally",
     /// The sidecar grants an exclusive claim under a shared delegation.
-    SharedDelegationCoversExclusive by "sim",
+    SharedDelegationCoversExclusive by "sim 50",
     /// Claims that have waited at a sidecar join the cluster's queue at its end.
     ReservedPlacesIgnored by "rules local_waiters_keep_their_places_when_a_delegation_is_recalled",
     /// A sidecar goes on collecting waiters behind its request although another claim has queued behind it.
@@ -257,7 +257,7 @@ mutants! {
     /// A node votes before its vote is durable.
     VoteUnsynced by "storage a_vote_and_an_entry_wait_until_they_are_durable",
     /// A node acknowledges a log entry before the entry is durable.
-    EntryUnsynced by "quorum 2",
+    EntryUnsynced by "quorum 1",
     /// Log entries that another leader has replaced are read from the disk until their removal is written.
     TruncatedStayReadable by "storage truncated_entries_are_gone_before_the_disk_has_removed_them",
     /// Log entries that another leader has replaced stay in the cache.
@@ -273,7 +273,7 @@ mutants! {
     /// An object that changes and then ends between two writes stays on the disk.
     StoredObjectNotDeleted by "model",
     /// Objects that an installed snapshot does not contain stay on the disk.
-    InstallKeepsOld by "quorum 0",
+    InstallKeepsOld by "quorum 2",
     // Failover.
     /// A follower starts an early election although only a minority suspects the leader.
     MinorityDeposes by "cluster a_leader_that_only_one_follower_has_lost_stays",
@@ -346,7 +346,7 @@ mutants! {
     /// A drain returns delegated locks that are in use.
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
     /// A sidecar without a quorum confirms the tokens of its own claims, although an operator may have broken their locks.
-    TokenConfirmedWithoutQuorum by "quorum 196",
+    TokenConfirmedWithoutQuorum by "quorum 1",
     /// The sidecar answers a linearizable read from its delegation.
     StaleReadLinearizable by "lock_manager only_the_cluster_can_say_that_nobody_waits_for_a_delegated_lock",
 
@@ -380,7 +380,7 @@ mutants! {
     /// A full store evicts from the smallest team.
     SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
     /// A team finds the durable claims of other teams by any id.
-    TeamsShareIds by "quorum 8",
+    TeamsShareIds by "quorum 6",
     /// The denial of a waiter ends a claim that was granted meanwhile.
     DenialEndsHolder by "rules a_denial_ends_a_waiter_and_never_a_holder",
     /// A narrower closure keeps a wider one from revoking.

@@ -130,7 +130,7 @@ def contention(cell):
     _, waiter = contend(cell)
     eventually(lambda: items(""), is_counted)
     if cell.differs(LOCAL_WAITS):
-        equal(items("&scope=cluster"), [])
+        becomes(lambda: [(it["waits"], it["holds"]) for it in items("&scope=cluster")], [(1, 0)])
     waited = cell.record(waiter, "ended")["waited_ms"]
     for scope in ("pod", "cluster"):
         [lock] = items(f"&scope={scope}")
@@ -188,11 +188,14 @@ def metrics(cell):
         return values(*(f'class_{name}{{class="{NAME_PREFIX}app"}}' for name in names))
 
     becomes(lambda: of_class("hold_seconds_count", "wait_seconds_count", "losses_total"), [holds + 2, waits + 1, 0])
-    cell.take(sidecar, cell.other_lock, ttl_ms=SHORT_TTL_MS)
+    expiring = cell.take(sidecar, cell.other_lock, ttl_ms=SHORT_TTL_MS)
     holder = cell.take(sidecar)
     equal(cell.claim(sidecar).request(), "lock-held")
     equal(cell.waiter(sidecar, wait_ms=300).request(), "wait-timeout")
     equal(holder.release(), "released")
+    becomes(lambda: values('claims_ended_total{state="expired"}'), [1])
+    cell.record(expiring, "ended")
+    equal([expiring.renew(), expiring.release()], ["claim-lost"] * 2)
     becomes(lambda: of_class("refused_tries_total", "timeouts_total", "losses_total"), [1, 1, 1])
 
 

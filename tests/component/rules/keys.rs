@@ -1,7 +1,5 @@
 //! Transactions of Redis clients: a client decides by what it has read, so nothing may have changed since.
 
-#![expect(clippy::result_large_err, reason = "speed does not matter in a test")]
-
 use sidelock_table::claim::Mode;
 use sidelock_table::command::*;
 use sidelock_table::command::{Change, Compare};

@@ -1,8 +1,6 @@
 //! Durable claims and consent in the reference model, as `docs/internals/protocol.md` (D1 to D12), `docs/safety.md` and
 //! `docs/reference/policies.md` describe them.
 
-#![expect(clippy::result_large_err, reason = "speed does not matter in a test")]
-
 use std::sync::Arc;
 
 use sidelock_table::claim::{ClaimSummary, EndCause};

@@ -1,8 +1,6 @@
 //! Transactions of Redis clients in the reference model (R1 to R3 in `docs/internals/protocol.md`). The table checks all changes
 //! before it applies one. The model applies them to a copy of itself, and drops the copy if one fails.
 
-#![expect(clippy::result_large_err, reason = "speed does not matter in a test")]
-
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::Arc;

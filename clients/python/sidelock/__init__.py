@@ -12,10 +12,14 @@
 deadline, or earlier if the sidecar reports it. `async with` then cancels the block and raises `LockLost`. `with` calls
 `on_loss`, and raises `LockLost` from `check()` and at the end of the block.
 
+**Retries.** A block that ends before `deadline` succeeds, and only logs a failed release. No error is `retryable` once the
+work of the block has begun.
+
 **A release or resignation from elsewhere** is reported like a loss. A running block keeps the lock until it ends, and does
 not fail for that.
 
-**A frozen process** loses its locks after their `ttl`. So does one whose C code keeps the interpreter lock for that long.
+**A frozen process** loses its locks within their `ttl` or the sidecar's `--session-ttl`, whichever is shorter. So does one
+whose C code keeps the interpreter lock for that long.
 
 **Restart of the sidecar.** The lock stays yours if the sidecar has a state directory and is back before the deadline.
 

@@ -4,6 +4,7 @@ import math
 import secrets
 
 from ._address import dev_server_uses
+from ._admission import Ticket, files_max
 from ._claim import Claim
 from ._clock import monotonic
 from ._connection import Json
@@ -22,8 +23,12 @@ NEWER_FIELDS = ("app", "implicit_owner", "wait_forever")
 class Acquisition:
     """If `run` raises anything, the caller must call `withdraw`."""
 
-    def __init__(self, link: Link, io: Interruptible, body: Json, headers: str) -> None:
-        self._link, self._io, self._body, self._headers = link, io, body, headers
+    def __init__(self, link: Link, io: Interruptible, body: Json, headers: str, is_candidate: bool, is_nested: bool) -> None:
+        self._link, self._io, self._body = link, io, body
+        self._headers = headers + ("Prefer: candidate\r\n" if is_candidate else "")
+        # Priorities, the detection of deadlocks and the list of candidates need the claim at the sidecar.
+        is_plain = not is_candidate and "owner" not in body and "priority" not in body
+        self._ticket = Ticket((link.url, *_wanted_locks(body)) if is_plain else None, is_urgent=is_nested)
         self.claim = Claim(secrets.token_hex(16), bool(body.get("durable")))
         self._wait_ms: float = math.inf if body.get("wait_forever") else body.get("wait_ms", 0)
         self._wait_until = monotonic() + self._wait_ms / 1000
@@ -34,6 +39,34 @@ class Acquisition:
         self._outage = Outage()
 
     async def run(self) -> None:
+        if self._wait_ms <= 0:
+            return await self._repeat_attempts()
+        await self._wait_for_admission()
+        await self._repeat_attempts()
+        self._link.admission.leave(self._ticket)
+
+    async def withdraw(self, io: IO, can_wait: bool) -> None:
+        """Makes sure that nobody has the lock."""
+        try:
+            await self._delete_claim(io, can_wait)
+        finally:
+            if not self._link.pool.inherited:
+                self._link.admission.leave(self._ticket)  # only now, because the DELETE needs a file, too
+
+    async def _wait_for_admission(self) -> None:
+        self._link.admission.enter(self._ticket)
+        while not self._ticket.admitted.is_set:
+            if (left := self._wait_until - monotonic()) <= 0:
+                detail = f"the wait ended inside this process, behind its other waiting calls (its limit on open files is {files_max()})"
+                raise LockError("wait-timeout", detail, True)
+            await self._io.sleep(min(left, WAIT_MS_MAX / 1000), until=self._ticket.admitted)
+            self._update_wait()
+
+    def _update_wait(self) -> None:
+        if self._wait_ms > 0:
+            self._wait_ms = max((self._wait_until - monotonic()) * 1000, 1)
+
+    async def _repeat_attempts(self) -> None:
         while True:
             existed, self._was_sent = self._may_exist, False
             try:
@@ -44,11 +77,10 @@ class Acquisition:
             await self._io.sleep(pause)
             if self.claim.lost:
                 await self._replace_claim()
-            if self._wait_ms > 0:
-                self._wait_ms = max((self._wait_until - monotonic()) * 1000, 1)
+            self._update_wait()
 
-    async def withdraw(self, io: IO, can_wait: bool) -> None:
-        """Makes sure that nobody has the lock. A DELETE that overtakes the claim uses its id up."""
+    async def _delete_claim(self, io: IO, can_wait: bool) -> None:
+        """A DELETE that overtakes the claim uses its id up."""
         if self._link.pool.inherited:
             return
         self.claim.released = True
@@ -79,7 +111,7 @@ class Acquisition:
             await keeper.streams.open_for_claim(io, claim.id, ANSWER_MAX)
         # The safe time counts from the grant, and after a wait nobody knows when that was.
         if claim.is_early(asked, now := monotonic()):
-            claim.accept(now, await pool.request(io, "GET", path))
+            claim.accept(now, await self._ask_for_deadline(path))
         if claim.durable and claim.deadline <= now:  # a sidecar that has restarted since the grant promises nothing
             claim.accept(monotonic(), await pool.request(io, "POST", f"{path}/renew", {}))
         if claim.lost:
@@ -90,6 +122,16 @@ class Acquisition:
             keeper.keep(claim)
             if not keeper.streams.is_open(client_id or claim.id):
                 keeper.rebind()
+
+    async def _ask_for_deadline(self, path: str) -> Json:
+        """A full sidecar of 0.5.0 admits a renewal, but no read. The renewal of a durable claim waits for disks, so it comes second."""
+        if self.claim.durable:
+            try:
+                return await self._link.pool.request(self._io, "GET", path)
+            except LockError as error:
+                if error.code != "overloaded":
+                    raise
+        return await self._link.pool.request(self._io, "POST", f"{path}/renew", {})
 
     def _fields(self) -> Json:
         fields = self._body.copy()
@@ -137,7 +179,7 @@ class Acquisition:
         return pause
 
     async def _replace_claim(self) -> None:
-        await self.withdraw(self._io, can_wait=False)
+        await self._delete_claim(self._io, can_wait=False)
         self.claim, self._may_exist = Claim(secrets.token_hex(16), self.claim.durable), False
 
     def _repeats_after_expiry(self, error: LockError, now: float) -> bool:
@@ -146,6 +188,11 @@ class Acquisition:
             return False
         is_first, self._has_expired = not self._has_expired, True
         return is_first or now < self._wait_until
+
+
+def _wanted_locks(body: Json) -> list[str]:
+    """As text, because the sidecar has yet to check the values."""
+    return sorted(repr((it.get("name", it.get("lock")), it.get("mode"))) for it in body.get("locks", [body]))
 
 
 def _before_grant(error: LockError) -> LockError:

@@ -4,7 +4,7 @@ import dataclasses
 import os
 
 from ._errors import LockError
-from ._sidecar import Sidecar, sidecar
+from ._sidecar import Sidecar
 
 
 @dataclasses.dataclass
@@ -19,9 +19,9 @@ dev_server_uses: dict[str, int] = {}  # the fixtures of any kind that run now; 0
 
 
 class Address:
-    def __init__(self, url: str | None, token_file: str | os.PathLike[str] | None) -> None:
-        self._own = self.last = sidecar(url, token_file)
-        self._follows_tests = not url and not _has_test_set_url()
+    def __init__(self, own: Sidecar, is_explicit: bool) -> None:
+        self._own = self.last = own
+        self._follows_tests = not is_explicit and not _has_test_set_url()
         self._may_return = True
 
     def resolve(self) -> Sidecar:

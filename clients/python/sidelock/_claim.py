@@ -1,16 +1,25 @@
 """What the process knows about one claim."""
 
 import math
-from collections.abc import Callable
+from typing import Protocol
 
 from ._clock import monotonic
 from ._connection import Json
 from ._durations import RETRY
 from ._errors import LockError, LockLost, end_reason
+from ._latch import Latch
 
 # The sidecar counts the safe time from its answer, and the client from its request, so the time between them is missing. If that
 # is more than this share of the safe time of a durable claim, the client asks again.
 DURABLE_EARLY_MAX = 0.1
+
+
+class Listener(Protocol):
+    """A lock object that holds a claim."""
+
+    def _notify(self, lost: LockLost) -> None: ...
+
+    def _finish_report(self) -> None: ...
 
 
 class Claim:
@@ -28,7 +37,8 @@ class Claim:
         self.released = False
         self.released_by_id: LockLost | None = None  # a loss for the work, but the renewals go on while the work winds down
         self.async_release = False
-        self.listeners: list[Callable[[LockLost], None]] = []
+        self.listeners: list[Listener] = []
+        self.loss_announced = Latch()  # to all listeners
 
     def accept(self, asked: float, answer: Json) -> None:
         """Takes over the answer to a request that was sent at `asked`. Raises LockError unless the claim is granted."""
@@ -41,7 +51,7 @@ class Claim:
         self.deadline = asked + answer["safe_for_ms"] / 1000  # counted from before the request: early is safe
 
     def is_early(self, asked: float, now: float) -> bool:
-        """Whether the answer to the request of `asked` took so long that a GET would give a much later deadline."""
+        """Whether the answer to the request of `asked` took so long that a new request would give a much later deadline."""
         return now - asked > (self.deadline - asked) * (DURABLE_EARLY_MAX if self.durable else 1 / 3)
 
     def extend(self, asked: float, safe_for_ms: int) -> None:
@@ -52,7 +62,7 @@ class Claim:
         """Asks the work of a claim that is not durable to stop."""
         stop = self.released_by_id = self.released_by_id or LockLost("released")
         for listener in self.listeners.copy():
-            listener(stop)
+            listener._notify(stop)
 
     def pause(self, now: float) -> float:
         """The time until the next renewal."""

@@ -16,6 +16,7 @@ from ._lock import AsyncLock, Lock
 from ._options import ApiFields, LockOptions, LockSpec, Mode, Namer, name_fields
 from ._reads import LockState
 from ._release_by_id import release_by_id
+from ._sidecar import sidecar
 
 L = TypeVar("L", bound=BaseLock)
 
@@ -24,18 +25,28 @@ class _Client(Generic[L]):
     _made: type[L]
 
     def __init__(
-        self, url: str | None = None, token_file: str | os.PathLike[str] | None = None, *, holder_info: bool | None = None
+        self,
+        url: str | None = None,
+        token_file: str | os.PathLike[str] | None = None,
+        *,
+        api_token: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+        holder_info: bool | None = None,
     ) -> None:
-        """`url` is `http://HOST:PORT` or `unix:PATH`. The default is `SIDELOCK_URL`, or else `http://127.0.0.1:5625`.
-        While a test server runs, the default is that server.
+        """`url` is `http://HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`. The default is `SIDELOCK_URL`, or else
+        `http://127.0.0.1:5625`. While a test server runs, the default is that server.
 
         `token_file` has the token, if the sidecar requires one. The default is `SIDELOCK_API_TOKEN_FILE`. The file is read
-        for each request, so you can replace the token at any time.
+        for each request, so you can replace the token at any time. `api_token`, or `SIDELOCK_API_TOKEN`, is the token itself.
+        An option takes precedence over both variables, and otherwise the file over the token.
+
+        With `https://`, certificate and host name are always verified: against the PEM certificates in `ca_file` or
+        `SIDELOCK_API_CA_FILE`, or else against the system's roots.
 
         `holder_info=False`, or `SIDELOCK_HOLDER_INFO=0`, keeps program, process id, thread and call site out of claims.
 
         Clients are cheap, and closing them is optional: all clients of a process share their connections to a sidecar."""
-        self._address = Address(url, token_file)
+        self._address = Address(sidecar(url, token_file, api_token, ca_file), is_explicit=bool(url))
         self._holder_info = os.environ.get("SIDELOCK_HOLDER_INFO") != "0" if holder_info is None else holder_info
 
     def __repr__(self) -> str:
@@ -68,6 +79,7 @@ class _Client(Generic[L]):
 
         - `wait`: how long to wait for the lock; 0 or absent tries once, and `FOREVER` has no limit.
         - `ttl`: seconds for which the lock outlives a frozen process, or a broken connection such as a restart of the sidecar.
+          Your work can rely on it only for the sidecar's `--session-ttl`, so a longer pause is a loss whatever the `ttl`.
           A durable lock ends so long after its last renewal. The default is that of the lock's policy, or else 10.
         - `mode`: `exclusive`, `shared`, or `semaphore` with `limit` permits, of which this claim takes `permits`.
         - `owner`: the sequential party that this claim belongs to. Deadlocks are found between owners. By default,

@@ -5,11 +5,15 @@ import json
 import re
 import socket
 import urllib.parse
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from . import _forks
 from ._durations import ANSWER_MAX
-from ._io import IO
+from ._io import BLOCKING, IO, run
+from ._sidecar import Sidecar
+
+if TYPE_CHECKING:
+    from ._tls import Tls
 
 Json = dict[str, Any]
 
@@ -25,12 +29,22 @@ class Connection:
         self._socket, self._buffer = connected, b""
         self._length: int | None = None
         self._chunks: _Chunks | None = None
+        self._tls: Tls | None = None
         self.reusable = False
+
+    def start_tls(self, tls: "Tls") -> None:
+        """Blocks."""
+        try:
+            run(tls.shake_hands(BLOCKING, self._socket))
+        except BaseException:
+            self.close()
+            raise
+        self._tls = tls
 
     async def ask(self, io: IO, request: bytes, timeout: float | None) -> int:
         """Sends a request, reads the head of the answer, and returns its status."""
         self._chunks = None
-        await io.send(self._socket, request, timeout)
+        await io.send(self._socket, self._tls.encrypt(request) if self._tls else request, timeout)
         head = (await self._until(io, b"\r\n\r\n", timeout)).lower()
         status, length = int(head[9:12]), _LENGTH.search(head)
         self._length = int(length[1]) if length else 0 if status == 204 else None
@@ -81,7 +95,7 @@ class Connection:
             raise ValueError("the answer is too long")
         if self._chunks and self._chunks.is_complete:
             return False
-        data = await io.receive(self._socket, timeout)
+        data = await (self._tls.receive(io, self._socket, timeout) if self._tls else io.receive(self._socket, timeout))
         self._buffer += self._chunks.decode(data) if self._chunks else data
         return bool(data)
 
@@ -111,12 +125,25 @@ class _Chunks:
         return content
 
 
-def connect(url: str) -> Connection:
-    """Blocks. Tries each address of the host."""
-    if url.startswith("unix:"):
-        return _connect_to(socket.AF_UNIX, url.removeprefix("unix:"))
-    place = urllib.parse.urlsplit(url)
-    *others, last = socket.getaddrinfo(place.hostname, place.port or 80, type=socket.SOCK_STREAM)
+def connect(sidecar: Sidecar) -> Connection:
+    """Blocks."""
+    if sidecar.url.startswith("unix:"):
+        return _connect_to(socket.AF_UNIX, sidecar.url.removeprefix("unix:"))
+    place = urllib.parse.urlsplit(sidecar.url)
+    host = place.hostname or "localhost"
+    if place.scheme != "https":
+        return _connect_to_host(host, place.port or 80)
+    from ._tls import Tls  # on demand, because Python can be built without `ssl`
+
+    tls = Tls(host, sidecar.ca_file)
+    connection = _connect_to_host(host, place.port or 443)
+    connection.start_tls(tls)
+    return connection
+
+
+def _connect_to_host(host: str, port: int) -> Connection:
+    """Tries each address."""
+    *others, last = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     for family, *_, address in others:
         with contextlib.suppress(OSError):
             return _connect_to(family, address)

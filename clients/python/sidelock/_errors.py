@@ -1,6 +1,7 @@
 """Errors, and how the sidecar's answers become them."""
 
 import dataclasses
+import errno
 import json
 import traceback
 from typing import Any
@@ -38,7 +39,7 @@ class LockError(Exception):
     detail: str
     """For people."""
     retryable: bool
-    """Whether the same request may succeed later."""
+    """Whether the same call may succeed later. False once the error has left a block, because the work of that block has begun."""
     retry_after_ms: int | None
     """When, if that is known."""
     trace_id: str | None
@@ -54,8 +55,21 @@ class LockError(Exception):
         self.code, self.detail, self.retryable, self.problem = code, detail, retryable, problem or {}
         self.retry_after_ms = self.problem.get("retry_after_ms")
         self.trace_id, self.holder = self.problem.get("trace_id"), _summary(self.problem.get("holder"))
-        message = f"{code}: {detail}" if detail else code
-        super().__init__(f"{message} (trace {self.trace_id})" if self.trace_id else message)
+        super().__init__(code, detail, retryable, self.problem)  # Celery, for example, rebuilds an error from its `args`
+
+    def __str__(self) -> str:
+        message = f"{self.code}: {self.detail}" if self.detail else self.code
+        return f"{message} (trace {self.trace_id})" if self.trace_id else message
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({str(self)!r})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unpickle, (type(self), *self.args), self.__dict__
+
+
+def _unpickle(kind: type[LockError], *args: object) -> LockError:
+    return kind.__new__(kind, *args)  # the constructor of an app's subclass may have other parameters
 
 
 class LockLost(LockError):
@@ -67,7 +81,7 @@ class LockLost(LockError):
 
     def __init__(self, reason: str, trace_id: str | None = None) -> None:
         super().__init__("claim-lost", reason, problem={"trace_id": trace_id} if trace_id else None)
-        self.reason = reason
+        self.reason, self.args = reason, (reason, trace_id)
 
 
 class NoAnswer(LockError):
@@ -76,8 +90,28 @@ class NoAnswer(LockError):
     timed_out = False
 
 
+def forbid_retry(error: BaseException | None) -> None:
+    """For an error that leaves a block, with its causes: a caller who repeated the block would repeat its work."""
+    pending, seen = [error], set()
+    while pending:
+        if (error := pending.pop()) is None or id(error) in seen:
+            continue
+        seen.add(id(error))
+        pending += [error.__cause__, *(error.exceptions if isinstance(error, BaseExceptionGroup) else ())]
+        if isinstance(error, LockError) and error.retryable:
+            error.retryable, error.problem = False, error.problem | {"retryable": False}
+            error.args = (error.code, error.detail, False, error.problem)
+
+
+def is_out_of_files(error: Exception) -> bool:
+    return isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
+
+
 def no_answer(url: str, cause: Exception) -> NoAnswer:
-    detail = f"no answer from a sidecar at {url} ({cause!r}): start it, or set SIDELOCK_URL"
+    if is_out_of_files(cause):
+        detail = f"cannot connect to {url} ({cause!r}): raise the limit on open files (ulimit -n), or open fewer"
+    else:
+        detail = f"no answer from a sidecar at {url} ({cause!r}): start it, or set SIDELOCK_URL"
     error = NoAnswer("sidecar-unreachable", detail, True)
     error.timed_out = isinstance(cause, TimeoutError)
     return error
@@ -103,6 +137,8 @@ def error_of(status: int, body: bytes) -> LockError:
         problem = json.loads(body)
         code = problem["code"]
     except (ValueError, KeyError, TypeError):
+        code = None
+    if not isinstance(code, str) or (status >= 502 and "retryable" not in problem):  # the JSON of a proxy may have a code, too
         return LockError("sidecar-unreachable", f"status {status} without a problem: is this a sidecar?", status >= 500)
     if code in ("claim-lost", "not-found"):
         return LockLost(problem.get("reason", problem.get("state", code)), problem.get("trace_id"))

@@ -26,8 +26,9 @@ class _Fake(BaseLock):
         self._awaits_block = True
 
     def lose(self) -> None:
-        """Reports a loss with the reason `broken`."""
+        """Reports a loss with the reason `broken`, and returns when `on_loss` has run."""
         self._link.keeper.lose(self._claim, "broken")
+        self._finish_report()
 
     async def _acquire(self, block_caller: FrameType | None = None, wait: Wait | None = None) -> Self:
         return self
@@ -56,3 +57,7 @@ class FakeAsyncLock(_Fake, AsyncLock):
             super()._report(lost)
         else:
             self._deliver(lost)
+
+    def _finish_report(self) -> None:
+        if self._scope:
+            super()._finish_report()

@@ -138,8 +138,9 @@ class Interruptible:
         self.check()  # a socket that was shut down must not return to the pool
         return data
 
-    async def sleep(self, seconds: float) -> None:
-        self._sleeping = Latch()
+    async def sleep(self, seconds: float, until: Latch | None = None) -> None:
+        """An interruption sets `until`, too."""
+        self._sleeping = until or Latch()
         self.check()
         await self._io.wait(self._sleeping, seconds)
         self.check()

@@ -54,6 +54,7 @@ class Keeper:
             self._timed.add(claim)
         self._deadlines.set(claim.deadline)
         if not claim.durable:
+            self._pool.reserve()
             claim.schedule()
             self._renewals.set(claim.due)
             self._late_renewals.wake()
@@ -89,7 +90,8 @@ class Keeper:
             lost = claim.lost = LockLost(reason, trace_id)
             self.forget(claim)
         for listener in claim.listeners.copy():
-            listener(lost)
+            listener._notify(lost)
+        claim.loss_announced.set()
         # `not-found` can come from a new sidecar, while the old one still has the claim and its stream.
         if reason == "deadline-passed" or (reason == "not-found" and self.streams.is_open(claim.id)):
             self.abandon(claim)
@@ -190,7 +192,7 @@ class Keeper:
 
     def _extend(self, pool: Pool, client_id: str, body: Json) -> Json:
         asked = monotonic()
-        answer = run(pool.request(BLOCKING, "POST", f"/v1/clients/{client_id}/renew", body))
+        answer = run(pool.request(BLOCKING, "POST", f"/v1/clients/{client_id}/renew", body, reserved=True))
         for claim_id, safe_for_ms in answer.get("safe_for_ms", {}).items():
             if claim := self._bound.get(claim_id):
                 claim.extend(asked, safe_for_ms)
@@ -205,7 +207,7 @@ class Keeper:
                 if claim.id not in self._bound:
                     self.abandon(claim)
             asked = monotonic()
-            answer = run(self._pool.request(BLOCKING, "GET", f"/v1/claims/{claim.id}"))
+            answer = run(self._pool.request(BLOCKING, "GET", f"/v1/claims/{claim.id}", reserved=True))
             if reason := end_reason(answer):
                 raise LockLost(reason)
             claim.extend(asked, answer.get("safe_for_ms", 0))

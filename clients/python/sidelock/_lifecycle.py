@@ -9,21 +9,23 @@ from typing import Literal, NamedTuple, Self
 
 from ._acquisition import Acquisition
 from ._address import dev_server_uses, test_servers
+from ._admission import Ticket
 from ._caller import Actor, app_frame, current_actor, holder_info, in_signal_handler, trace_headers
 from ._claim import Claim
 from ._clock import monotonic
 from ._connection import Json
 from ._durations import Duration, in_milliseconds
 from ._errors import LockError, LockLost
-from ._io import BLOCKING, IO, Interruptible
+from ._io import BLOCKING, IO, Interruptible, run
 from ._latch import Latch
 from ._link import Link, link_to
+from ._log import logger
 from ._options import Namer, name_fields
 from ._owners import Block, with_statement
 from ._reentry import Entry
 from ._sidecar import Sidecar, claim_path
 from ._wait import Wait
-from ._work import Work, gave_up_waiting
+from ._work import Work, gave_up_waiting, is_nested
 
 TAKEN = ("lock-held", "lock-delay", "wait-timeout")
 PREFER_LOST = "Prefer: lost\r\n"  # the sidecar may not know of the loss, and would count a release
@@ -135,6 +137,11 @@ class BaseLock:
         """May run in a background thread, which must not wait for the app. Leads to a call of `_deliver`."""
         raise NotImplementedError
 
+    def _finish_report(self) -> None:
+        """For the test kit: blocks until `on_loss` has returned."""
+        if self._reported and self._wants_report() and self._deliverer is not current_actor():
+            run(BLOCKING.wait(self._delivered, CALLBACK_MAX))
+
     def _deliver(self, lost: LockLost) -> None:
         try:
             self._deliverer = current_actor()
@@ -154,7 +161,7 @@ class BaseLock:
 
     def _hold(self, claim: Claim) -> None:
         self._claim, self._state = claim, "held"
-        claim.listeners.append(self._notify)
+        claim.listeners.append(self)
 
     def _adopt(self, claim_id: str) -> Self:
         self._begin()
@@ -213,8 +220,7 @@ class BaseLock:
             body["implicit_owner"] = f"stack.{self._block.owner}"
         if self._request.holder_info:
             body.setdefault("app", holder_info(actor))
-        headers = trace_headers() + ("Prefer: candidate\r\n" if self._request.candidate else "")
-        self._acquisition = Acquisition(self._link, io, body, headers)
+        self._acquisition = Acquisition(self._link, io, body, trace_headers(), self._request.candidate, is_nested(self._work))
         await self._acquisition.run()
         self._acquisition.claim.async_release = self._request.async_release
         return self._acquisition.claim
@@ -324,10 +330,10 @@ class BaseLock:
     def _request_stop(self, reason: str) -> None:
         stop = self._stop = self._stop or self._reported or LockLost(reason)
         listeners = self._claim.listeners.copy()
-        if self._notify in listeners:
+        if self in listeners:
             # Reentrant blocks inside this one are a part of its work.
-            for notify in listeners[listeners.index(self._notify) :] if self._work else [self._notify]:
-                notify(stop)
+            for listener in listeners[listeners.index(self) :] if self._work else [self]:
+                listener._notify(stop)
 
     def _must_report_end(self, error: BaseException | None) -> bool:
         """Whether the block ends with `error`, while a thread or task that it has waited for may go on."""
@@ -341,12 +347,17 @@ class BaseLock:
             return all(map(self._is_own_stop, error.exceptions))
         return error is not None and error is self._stop and not self._claim.lost
 
-    async def _release(self) -> None:
+    async def _release(self, ends_block: bool = False) -> None:
         if self._state not in ("held", "releasing") or self._is_parents():
             return  # a repeat, or not ours to give back
         lost = self.lost and (self._claim.lost or self._claim.released_by_id)
         if self._state == "releasing" or self._leave_claim():
-            await self._delete()
+            try:
+                await self._delete()
+            except LockError as error:
+                if not ends_block:
+                    raise
+                logger.warning("sidelock: the release of %s failed after its block had ended: %s", ", ".join(self.tokens), error)
         else:
             self._state = "over"
             self._end_block(released=False)
@@ -357,16 +368,18 @@ class BaseLock:
         """Returns whether this was the claim's last lock object."""
         claim = self._claim
         with contextlib.suppress(ValueError):  # two threads release at once
-            claim.listeners.remove(self._notify)
+            claim.listeners.remove(self)
         if self._entry:
             self._entry.close()
         return not claim.listeners
 
     async def _delete(self) -> None:
         claim, link, path = self._claim, self._link, claim_path(self._claim.id)
+        ticket = Ticket(is_urgent=True)  # else waiters would move up, and take the files that many releases need
         try:
             self._state, claim.released = "releasing", True
             link.keeper.forget(claim)
+            link.admission.enter(ticket)
             if claim.lost:
                 await link.cleanup.delete(self._io, path, PREFER_LOST)
             else:
@@ -379,6 +392,7 @@ class BaseLock:
             self._state = "over"
             raise
         finally:
+            link.admission.leave(ticket)
             self._end_block(released=self._state == "over" and not claim.lost)
             if self._state == "over" and not claim.durable:
                 link.keeper.streams.close(claim.id)
@@ -398,7 +412,7 @@ class BaseLock:
         in_block.discard(self)
         try:
             if not self._claim.durable or self._stop:
-                await self._release()
+                await self._release(ends_block=True)
                 if self._stop and self._claim.lost and not self._is_parents():  # also if the other caller has released
                     raise self._claim.lost
             elif self._state == "held" and self.lost and (lost := self._claim.lost):

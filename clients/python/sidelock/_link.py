@@ -3,16 +3,20 @@
 import atexit
 import os
 
+from ._admission import admission_of_process
 from ._cleanup import Cleanup
 from ._keeper import Keeper
 from ._pool import Pool
 from ._sidecar import Sidecar
+from ._threads import warn_if_disabled
 from ._wait import Wait
 
 
 class Link:
     def __init__(self, sidecar: Sidecar) -> None:
+        warn_if_disabled()
         self.url = sidecar.url.rstrip("/")
+        self.admission = admission_of_process()
         self.pool = Pool(sidecar)
         self.keeper = Keeper(self.pool)
         self.cleanup = Cleanup(self.pool)
@@ -31,7 +35,7 @@ def link_to(sidecar: Sidecar) -> Link:
 
 
 def links_at(url: str) -> list[Link]:
-    """With any token file."""
+    """With any credentials."""
     return [link for link in _links.copy().values() if link.url == url and not link.pool.inherited]
 
 

@@ -12,7 +12,7 @@ from typing import Any, ParamSpec, Self, TypeVar
 from ._claim import Claim
 from ._decorators import locked_coroutine_function, locked_function
 from ._durations import Duration
-from ._errors import LockLost
+from ._errors import LockLost, forbid_retry
 from ._io import ASYNCIO, BLOCKING, run
 from ._lifecycle import CALLBACK_MAX, WORK_WAIT_MAX, BaseLock
 from ._threads import spawn
@@ -70,6 +70,7 @@ class Lock(BaseLock):
         return self._take(self._enter(sys._getframe(1)))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool | None:
+        forbid_retry(error)
         stopped = self._is_own_stop(error)
         try:
             if self._must_report_end(error):
@@ -149,6 +150,7 @@ class AsyncLock(BaseLock):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
+        forbid_retry(error)
         scope, self._scope = self._scope, None
         if self._is_parents():
             return False
@@ -192,4 +194,18 @@ class AsyncLock(BaseLock):
     def _report_in_loop(self, lost: LockLost) -> None:
         if self._scope:
             self._cancelled_scope = self._scope.cancel()
-        self._deliver(lost)
+        self._deliver_once(lost)
+
+    def _deliver_once(self, lost: LockLost) -> None:
+        if not self._deliverer and not self._delivered.is_set:
+            self._deliver(lost)
+
+    def _finish_report(self) -> None:
+        if asyncio._get_running_loop() is not self._loop:
+            if self._loop.is_running():
+                super()._finish_report()
+        elif self._reported:  # a wait would block the loop. The cancellation follows at the next `await`.
+            try:
+                self._deliver_once(self._reported)
+            except Exception as error:
+                self._loop.call_exception_handler({"message": "Exception in on_loss", "exception": error})

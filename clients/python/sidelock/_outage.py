@@ -1,11 +1,11 @@
 """Which errors a waiting call rides through, and how long it pauses between its attempts."""
 
-import logging
 import math
 import random
 
 from ._clock import monotonic
 from ._errors import LockError, LockLost
+from ._log import warn_rarely
 
 # After these refusals, the request has left no session claim behind.
 FINAL_CODES = frozenset({"draining", "closed", "session-lost"})
@@ -20,7 +20,9 @@ STALE_REPEATS_MAX = 5
 # Seconds.
 PAUSE_MIN, PAUSE_MAX = 0.1, 1.0
 OVER_AFTER = 10.0  # without a failure
-WARN_AFTER, WARN_EVERY = 2.0, 60.0
+WARN_AFTER = 2.0
+
+OUTAGE_WARNING = "sidelock: waiting for an outage to end: %s"
 
 _random = random.SystemRandom()  # leaves the app's seeded sequence alone
 
@@ -33,8 +35,6 @@ def is_outage(error: LockError) -> bool:
 
 class Outage:
     """The failed attempts of one call."""
-
-    _warned_at = -math.inf  # by any call of the process
 
     def __init__(self) -> None:
         self._began = self._failed_at = -math.inf
@@ -52,7 +52,6 @@ class Outage:
         if now - self._failed_at > OVER_AFTER:
             self._began = now
         self._failed_at, lasted = now, now - self._began
-        if lasted >= WARN_AFTER and now - Outage._warned_at >= WARN_EVERY:
-            Outage._warned_at = now
-            logging.getLogger("sidelock").warning("sidelock: waiting for an outage to end: %s", error)
+        if lasted >= WARN_AFTER:
+            warn_rarely(OUTAGE_WARNING, error)
         return min(min(PAUSE_MIN + lasted / 2, PAUSE_MAX) * _random.uniform(0.5, 1), wait_left)

@@ -6,16 +6,15 @@ So a block shares the owner only of a `with` statement that is still on its call
 """
 
 import contextlib
-import dis
-import functools
 import inspect
 import secrets
 import sys
 import threading
 from collections.abc import Callable
-from types import CodeType, FrameType
+from types import FrameType
 
 from ._caller import Actor
+from ._with_statements import enters_with
 
 _GENERATOR = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 _ENTER = ("__enter__", "__aenter__")
@@ -62,7 +61,7 @@ def is_on_stack(wanted: FrameType) -> bool:
 def with_statement(caller: FrameType) -> FrameType | None:
     """The frame whose `with` statement has led to this call of `__enter__`, also through the app's own context managers."""
     frame = _outside_managers(caller)
-    return frame if _enters_with(frame.f_code, frame.f_lasti) else None
+    return frame if enters_with(frame) else None
 
 
 def may_move(caller: FrameType) -> bool:
@@ -86,11 +85,3 @@ def _outside_managers(frame: FrameType) -> FrameType:
     ):
         frame = back
     return frame
-
-
-@functools.lru_cache(maxsize=1024)
-def _enters_with(code: CodeType, offset: int) -> bool:
-    """Tells `with` from a call of `__enter__`. With unknown bytecode a deadlock is missed, but none is invented."""
-    calling = ("CALL", "GET_AWAITABLE", "LOAD_CONST", "EXTENDED_ARG", "SEND")
-    before = [it.opname for it in dis.get_instructions(code) if it.offset <= offset and it.opname not in calling]
-    return bool(before) and before[-1] in ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")

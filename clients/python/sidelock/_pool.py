@@ -3,16 +3,15 @@
 import json
 import os
 import urllib.parse
-from pathlib import Path
 
 from ._clock import monotonic
 from ._connection import Connection, Json, connect
 from ._durations import ANSWER_MAX, RETRY
-from ._errors import LockError, LockLost, error_of, is_from_app, no_answer, no_stream
+from ._errors import LockError, LockLost, error_of, is_from_app, is_out_of_files, no_answer, no_stream
 from ._io import IO
 from ._sidecar import Sidecar
 
-IDLE_MAX = 64  # connections. Busy ones have no limit, because each waiting claim occupies one.
+IDLE_MAX = 64  # connections. `Admission` limits the busy ones.
 
 
 class Pool:
@@ -20,8 +19,12 @@ class Pool:
 
     def __init__(self, sidecar: Sidecar) -> None:
         self._sidecar, self._process = sidecar, os.getpid()
-        self._host = urllib.parse.urlsplit(sidecar.url).netloc or "localhost"
+        place = urllib.parse.urlsplit(sidecar.url)
+        self._headers = f"Host: {place.netloc or 'localhost'}\r\n"
+        if place.scheme == "https":  # a TLS tunnel adds no header, and the sidecar would take a cut stream for our death
+            self._headers += "X-Forwarded-Proto: https\r\n"
         self._idle: list[Connection] = []
+        self._reserved: list[Connection] = []  # at most one, which no waiting claim gets
 
     @property
     def inherited(self) -> bool:
@@ -32,18 +35,30 @@ class Pool:
         """A pool for the same sidecar that shares no connection with this one."""
         return Pool(self._sidecar)
 
+    def reserve(self) -> None:
+        """Sets an idle connection aside for renewals. By the first one, the process may have no file left."""
+        if not self._reserved and (connection := _take(self._idle)):
+            self._reserved.append(connection)
+
     async def request(
-        self, io: IO, method: str, path: str, body: Json | None = None, timeout: float | None = ANSWER_MAX, headers: str = ""
+        self,
+        io: IO,
+        method: str,
+        path: str,
+        body: Json | None = None,
+        timeout: float | None = ANSWER_MAX,
+        headers: str = "",
+        reserved: bool = False,
     ) -> Json:
         """The request must be safe to repeat: a kept connection may turn out to be dead."""
         request = self._encode(method, path, f"Accept: application/json\r\n{headers}", body)
         try:
-            if kept := self._take():
-                try:
-                    return await self._exchange(io, kept, request, timeout)
-                except ConnectionError:
-                    self.close_idle()
-            return await self._exchange(io, await io.call(self._connect), request, timeout)
+            try:
+                return await self._send(io, self._reserved if reserved else self._idle, request, timeout)
+            except OSError as error:
+                if not is_out_of_files(error) or not (reserved or method == "DELETE"):
+                    raise
+            return await self._send(io, self._idle or self._reserved, request, timeout)  # a holder may use any connection
         except (OSError, ValueError) as error:
             if is_from_app(error):
                 raise
@@ -78,31 +93,36 @@ class Pool:
         return connection
 
     def close_idle(self) -> None:
-        while connection := self._take():
-            connection.close()
-
-    def _take(self) -> Connection | None:
-        try:
-            return self._idle.pop()
-        except IndexError:
-            return None
+        _close_all(self._idle)
+        _close_all(self._reserved)
 
     def _connect(self) -> Connection:
-        return connect(self._sidecar.url)
+        return connect(self._sidecar)
 
-    async def _exchange(self, io: IO, connection: Connection, request: bytes, timeout: float | None) -> Json:
+    async def _send(self, io: IO, idle: list[Connection], request: bytes, timeout: float | None) -> Json:
+        if kept := _take(idle):
+            try:
+                return await self._exchange(io, kept, idle, request, timeout)
+            except ConnectionError:
+                _close_all(idle)
+        return await self._exchange(io, await io.call(self._connect), idle, request, timeout)
+
+    async def _exchange(self, io: IO, connection: Connection, idle: list[Connection], request: bytes, timeout: float | None) -> Json:
         try:
             status = await connection.ask(io, request, timeout)
             body = await connection.body(io)
         except BaseException:
             connection.close()
             raise
-        if connection.reusable and len(self._idle) < IDLE_MAX:
-            self._idle.append(connection)
+        error = error_of(status, body) if status >= 300 else None
+        # A full sidecar has only a few connections left for holders, and a refused one would occupy one of them.
+        is_refused = error and error.code == "overloaded"
+        if connection.reusable and not is_refused and len(idle) < (IDLE_MAX if idle is self._idle else 1):
+            idle.append(connection)
         else:
             connection.close()
-        if status >= 300:
-            raise error_of(status, body)
+        if error:
+            raise error
         return json.loads(body) if body else {}
 
     def _encode(self, method: str, path: str, headers: str, body: Json | None) -> bytes:
@@ -111,16 +131,18 @@ class Pool:
         content = "" if body is None else json.dumps(body)  # ASCII
         if content:
             headers += f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n"
-        if self._sidecar.token_file:
-            headers += f"Authorization: Bearer {_read_token(Path(self._sidecar.token_file))}\r\n"
-        return f"{method} {path} HTTP/1.1\r\nHost: {self._host}\r\n{headers}\r\n{content}".encode()
+        if token := self._sidecar.token():
+            headers += f"Authorization: Bearer {token}\r\n"
+        return f"{method} {path} HTTP/1.1\r\n{self._headers}{headers}\r\n{content}".encode()
 
 
-def _read_token(file: Path) -> str:
+def _take(idle: list[Connection]) -> Connection | None:
     try:
-        token = file.read_text().strip()
-    except (OSError, ValueError) as error:
-        raise LockError("unauthorized", f"cannot read the token file: {error}") from error
-    if not token.isprintable():
-        raise LockError("unauthorized", f"the token file {file} must have one line of text")
-    return token
+        return idle.pop()
+    except IndexError:
+        return None
+
+
+def _close_all(idle: list[Connection]) -> None:
+    while connection := _take(idle):
+        connection.close()

@@ -9,6 +9,13 @@ import threading
 from collections.abc import Callable
 
 from ._clock import monotonic
+from ._log import warn_rarely
+
+
+def warn_if_disabled() -> None:
+    """Before 2.0.27, uWSGI by default lets threads start, but keeps the interpreter lock from them between requests."""
+    if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
+        warn_rarely("sidelock: start uWSGI with --enable-threads: without it, locks can expire and new workers can hang")
 
 
 def spawn(name: str, work: Callable[[], object]) -> bool:

@@ -17,8 +17,10 @@ from ._address import Redirect, dev_server_uses, test_servers
 from ._claim import Claim
 from ._client import Client
 from ._dev_routes import call
-from ._errors import LockError
+from ._errors import LockError, LockLost
 from ._fake_locks import FakeAsyncLock, FakeLock
+from ._io import BLOCKING, run
+from ._lifecycle import CALLBACK_MAX
 from ._link import links_at
 from ._options import Mode
 from ._shared_server import TURN, turn_at
@@ -38,7 +40,7 @@ class Hold(NamedTuple):
 
 
 class TestServer:
-    """A `sidelock dev` for one test: `with TestServer() as server`. Meanwhile, all clients without an address use it.
+    """A `sidelock dev` for a test or a suite: `with TestServer() as server`. Meanwhile, all clients without an address use it.
 
     It finds its server as `dev_server` does. Its calls are short, so async tests use them, too. Locks that the app still
     holds at the end are lost."""
@@ -46,11 +48,13 @@ class TestServer:
     __test__ = False  # for pytest
     url: str
     client: Client
+    _has_begun_outage = False
 
     def __enter__(self) -> Self:
         self._stack = contextlib.ExitStack()
         self.url = self._stack.enter_context(dev_server())
         self.client = Client(self.url)
+        self._holds: list[Hold] = []
         test_servers[self.url] = Redirect(os.environ.get("SIDELOCK_URL"))
         return self
 
@@ -63,6 +67,22 @@ class TestServer:
                 link.keeper.durable_in_test.clear()
             self.client.close()
 
+    @classmethod
+    @contextlib.contextmanager
+    def _borrow(cls, url: str) -> Iterator[Self]:
+        """The running server of a suite, for one test. Only that test's outage and holds end with it."""
+        server = cls()
+        server.url, server.client, server._holds = url, Client(url), []
+        try:
+            yield server
+        finally:
+            if url in test_servers:
+                if server._has_begun_outage:
+                    server.end_outage()
+                for hold in server._holds:
+                    with contextlib.suppress(LockLost):  # after `lose`
+                        hold.release()
+
     def hold(
         self, name: str, *, mode: Mode | None = None, limit: int | None = None, permits: int | None = None, value: str | None = None
     ) -> Hold:
@@ -70,12 +90,21 @@ class TestServer:
         lock = self.client.lock(
             name, mode=mode, limit=limit, permits=permits, value=value, owner="somebody-else", durable=True, ttl=_HOLD_TTL
         )
-        return Hold(lock.acquire().release)
+        self._holds.append(hold := Hold(lock.acquire().release))
+        return hold
 
     def lose(self, name: str) -> None:
-        """Takes the lock from all its holders. Their next `check` raises LockLost. Fails unless the app holds the lock."""
+        """Takes the lock from all its holders. Their next `check` raises LockLost. Fails unless the app holds the lock.
+
+        Returns when their `on_loss` has run, but waits at most 5 seconds for each."""
+        claims = [claim for link in links_at(self.url) for claim in link.keeper.granted_in_test() if name in claim.tokens]
+        holders = [(claim, listener) for claim in claims for listener in claim.listeners.copy()]  # the loss removes them
         tokens = call(self.url, "POST", "lose/" + urllib.parse.quote(name, safe=""))
         self._report_break(lambda claim: str(claim.tokens.get(name)) in tokens.split())
+        for claim, listener in holders:
+            if claim.lost:
+                run(BLOCKING.wait(claim.loss_announced, CALLBACK_MAX))  # the sidecar's event may have come first
+                listener._finish_report()
 
     def _report_break(self, is_broken: Callable[[Claim], bool]) -> None:
         """The sidecar's event would come a moment later, and for a durable claim not at all."""
@@ -85,6 +114,7 @@ class TestServer:
 
     def begin_outage(self) -> None:
         """Takes the cluster away: claims get `no-quorum`, and holders keep their locks until their deadlines."""
+        self._has_begun_outage = True
         call(self.url, "POST", "outage")
 
     def end_outage(self) -> None:
@@ -92,7 +122,8 @@ class TestServer:
         call(self.url, "DELETE", "outage")
 
     def assert_nothing_held(self) -> None:
-        """Raises AssertionError if the app has not released a lock. The locks of `hold` do not count."""
+        """Raises AssertionError if the app holds a lock, or still waits for one. The locks of `hold`, and campaigns that
+        wait, do not count."""
         if names := call(self.url, "GET", "held"):
             raise AssertionError(f"the app still holds {names}")
 

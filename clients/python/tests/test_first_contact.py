@@ -1,5 +1,6 @@
 """What a new user sees: errors, `repr`, the version, and HTTP that proxies accept."""
 
+import json
 import os
 import pickle
 import re
@@ -12,6 +13,11 @@ from sidelock._connection import _Chunks
 from waits import LONG, in_thread
 
 
+def with_copies(error):
+    """As multiprocessing and Celery make them."""
+    return error, pickle.loads(pickle.dumps(error)), type(error)(*json.loads(json.dumps(error.args)))
+
+
 def test_errors_use_the_names_of_the_package(client):
     with pytest.raises(LockError, match="invalid-request: unknown option `wiat`: did you mean `wait`"):
         client.try_lock("a", wiat=3)
@@ -22,10 +28,11 @@ def test_errors_use_the_names_of_the_package(client):
         client.lock(42)
 
 
-def test_refusal_has_the_holder_and_the_trace_id_also_after_pickling(client, name):
+def test_refusal_has_the_holder_and_the_trace_id_also_in_a_copy(client, name):
     with client.lock(name, owner="billing"), pytest.raises(LockError) as refused:
         client.lock(name).acquire()
-    for error in (refused.value, pickle.loads(pickle.dumps(refused.value))):
+    for error in with_copies(refused.value):
+        assert (error.code, error.retryable) == ("lock-held", True)
         assert (error.holder.owner, error.holder.pid) == ("billing", os.getpid())
         assert str(error) == f"lock-held: {error.detail} (trace {error.trace_id})"
 
@@ -34,6 +41,16 @@ def test_loss_that_the_sidecar_answers_has_the_trace_id(client):
     with pytest.raises(LockLost, match=r"^claim-lost: not-found \(trace [0-9a-f]{32}\)$") as lost:
         client.renew("unknown")
     assert lost.value.trace_id and lost.value.holder is None
+    assert {(it.code, it.reason, str(it)) for it in with_copies(lost.value)} == {("claim-lost", "not-found", str(lost.value))}
+
+
+class OrderBusy(LockError):
+    def __init__(self, order):
+        super().__init__("lock-held", order)
+
+
+def test_subclass_of_an_app_survives_pickling():
+    assert repr(pickle.loads(pickle.dumps(OrderBusy("42")))) == "OrderBusy('lock-held: 42')"
 
 
 def test_repr_shows_the_state_but_not_the_claim_id(client, url):

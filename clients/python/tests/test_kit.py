@@ -84,6 +84,35 @@ def test_lose(server, take, name):
         assert not server.client.verify(name, lock.tokens[name])
 
 
+@pytest.mark.parametrize("durable", [False, True])
+def test_lose_returns_after_on_loss(server, app, name, durable):
+    seen = []
+    options = {"durable": durable, "ttl": 600, "on_loss": lambda _: seen.append(app.read(name).name)}
+
+    def lose():
+        server.lose(name)
+        return len(seen)
+
+    async def main():
+        await AsyncClient().try_lock(name, **options)
+        assert lose() == 2
+        await AsyncClient().try_lock(name, **options)
+        assert await asyncio.to_thread(lose) == 3
+
+    app.try_lock(name, **options)
+    assert lose() == 1
+    asyncio.run(main())
+    assert seen == [name] * 3
+
+
+def test_abandoned_wait_is_reported(server, app):
+    server.hold("a")
+    in_thread(app.lock("a", wait=600).acquire)
+    queued(app, "a")
+    with pytest.raises(AssertionError, match=r"a \(waiting\)"):
+        server.assert_nothing_held()
+
+
 def test_outage(server, take, app):
     kept = app.try_lock("kept")
     server.begin_outage()

@@ -113,3 +113,13 @@ def test_takes_locks(name, sidelock_url):
     done = subprocess.run([sys.executable, "-B", "-c", PROGRAMS[name]], capture_output=True, text=True, timeout=120)
     assert (done.returncode, done.stdout) == (0, "done\n"), done.stderr
     assert "Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize("has_threads", [0, 1])
+def test_warns_of_uwsgi_without_threads(url, has_threads):
+    program = f"""if True:
+        import sys, types, sidelock
+        sys.modules["uwsgi"] = types.SimpleNamespace(has_threads={has_threads})
+        sidelock.Client({url!r}).try_lock("a").release()"""
+    done = subprocess.run([sys.executable, "-B", "-c", program], capture_output=True, text=True, timeout=120, check=True)
+    assert ("--enable-threads" in done.stderr) == (not has_threads)

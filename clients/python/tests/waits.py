@@ -26,3 +26,10 @@ def in_thread(function, *arguments):
 
     threading.Thread(target=call, daemon=True).start()
     return result
+
+
+def eventually(condition):
+    until = time.monotonic() + LONG
+    while not condition():
+        assert time.monotonic() < until, "the condition never holds"
+        time.sleep(0.005)

@@ -53,7 +53,10 @@ def with_lock(name, wait:)
   token = call("PUT", claim, now + wait + 10, { lock: name, wait_ms: wait * 1000 })["token"]
   deadline, renew_at = renew(claim, now + 5)
   work = Thread.new { yield token }
-  deadline, renew_at = renew(claim, deadline) until work.join([renew_at - now, 0].max)
+  # Short joins: after a freeze of the process, Ruby would wait for the rest of a long one.
+  until work.join(0.05)
+    deadline, renew_at = renew(claim, deadline) if now >= renew_at
+  end
   work.value
 ensure
   work.kill.join if work&.alive?

@@ -11,8 +11,7 @@ import (
 )
 
 const (
-	giveBackMax = time.Minute // how long the client tries to undo a failed claim, in the background
-	// A failed call waits so long for that, because the process may exit next. A durable claim would outlive it.
+	// A failed call waits so long for the deletion of its claim, because the process may exit next. A durable claim would outlive it.
 	giveBackWait        = 100 * time.Millisecond
 	durableGiveBackWait = time.Second
 	// Nothing extends the deadline of a durable claim, so it may be early by this much only.
@@ -30,9 +29,9 @@ type acquisition struct {
 	began      time.Time
 	claim      *claim
 	stream     *stream // of the last request
-	isRepeat   bool
-	mayExist   bool // whether the sidecar may have the claim
-	isBuffered bool // whether a proxy holds the stream back, which no wait cures
+	isDelayed  bool    // whether a part of the wait has passed before the next request
+	mayExist   bool    // whether the sidecar may have the claim
+	isBuffered bool    // whether a proxy holds the stream back, which no wait cures
 	outage     outage
 }
 
@@ -42,10 +41,28 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 	defer cancel()
 	waiting, done := testhook.BeginWait(waiting, a.keeper.sidecar.url, a.request.Lock)
 	defer done()
+	if a.request.Wait > 0 {
+		admitted, leave := waiters.join(a.keeper, a.request)
+		defer leave()
+		select {
+		case <-admitted:
+		default:
+			if err := waiters.await(waiting, admitted, a.request); err != nil {
+				return nil, err
+			}
+			a.isDelayed = true
+		}
+	}
+	return a.attempt(ctx, waiting)
+}
+
+// attempt repeats the claim until waiting ends. The lock gets ctx.
+func (a *acquisition) attempt(ctx, waiting context.Context) (*Lock, error) {
 	a.claim = a.keeper.newClaim(a.request, a.reentry)
 	for {
 		granted, status, err := a.send(waiting, a.claim)
-		a.mayExist = a.mayExist || err == nil || status == noAnswer
+		hasProxyFailed := status >= 500 && CodeOf(err) == CodeSidecarUnreachable
+		a.mayExist = a.mayExist || err == nil || status == noAnswer || hasProxyFailed
 		if err == nil {
 			granted, err = a.refresh(waiting, granted)
 		}
@@ -135,10 +152,10 @@ func (a *acquisition) limit(ctx context.Context) (context.Context, context.Cance
 
 func (a *acquisition) send(ctx context.Context, c *claim) (granted claimState, status int, err error) {
 	request, from, path := a.request, a.origin, claimPath(c.id)
-	if a.isRepeat && request.Wait > 0 && request.Wait <= waitMax {
+	if a.isDelayed && request.Wait > 0 && request.Wait <= waitMax {
 		request.Wait = max(request.Wait-time.Since(a.began), time.Millisecond)
 	}
-	a.isRepeat = true
+	a.isDelayed = true
 	// A repeat must have the same fields, even if the sidecar was upgraded meanwhile.
 	if a.stream == nil || !a.stream.isOld {
 		s, err := a.keeper.connect(ctx, c)
@@ -172,11 +189,14 @@ func (a *acquisition) refresh(ctx context.Context, granted claimState) (claimSta
 	if granted.State == "granted" && waited < granted.safeFor()/3 && (!a.request.Durable || waited < durableEarlyMax) {
 		return granted, nil
 	}
-	granted, err := a.keeper.sidecar.show(ctx, id)
-	if err == nil && a.request.Durable && granted.SafeForMs == 0 { // the sidecar has restarted since the grant
-		return a.keeper.sidecar.renew(ctx, id, 0)
+	// A full sidecar of an earlier release admits only the renewal. For a durable claim that costs a commit, so a read comes
+	// first. The read shows no safe time if the sidecar has restarted since the grant.
+	if a.request.Durable {
+		if now, err := a.keeper.sidecar.show(ctx, id); err == nil && now.SafeForMs > 0 || CodeOf(err) == CodeClaimLost {
+			return now, err
+		}
 	}
-	return granted, err
+	return a.keeper.sidecar.renew(ctx, id, 0)
 }
 
 // giveBack undoes a claim that the caller does not get. If the DELETE overtakes the claim, the sidecar refuses the claim.
@@ -192,11 +212,10 @@ func (a *acquisition) giveBack(c *claim) {
 	if c.durable {
 		wait = durableGiveBackWait
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), giveBackMax)
+	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		defer cancel()
-		err := retry(ctx, func() error { return c.keeper.sidecar.ask(ctx, "DELETE", path, nil, nil) })
-		c.forget(hasEnded(claimError(err)))
+		c.forget(hasEnded(c.keeper.sidecar.cleanUp(path)))
 	}()
 	pause(ctx, wait)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 )
@@ -19,9 +20,17 @@ type blockStack struct {
 	locks []*Lock
 }
 
+// isInBlock reports whether this goroutine runs the work of a block.
+func isInBlock() bool {
+	stack, exists := blockStacks.Load(currentGoroutine())
+	return exists && len(stack.(*blockStack).locks) > 0
+}
+
 // WithLock takes the lock, runs work, and releases the lock, also after a panic. Only a durable lock stays. The context of
-// work ends if the lock is lost. WithLock returns the error of work, or else that of Release; if work merely returns the
-// error of its context after a loss, it returns the loss.
+// work ends if the lock is lost. WithLock returns the error of work, or else a loss from before the end of work; if work merely
+// returns the error of its context after a loss, it returns the loss. A failed release is logged, and repeated in the background.
+//
+// Once work has begun, the result is never Retryable, even if work returns the error of a nested call.
 //
 // If another goroutine releases the lock, the context ends, and the lock stays held until work has returned, but for at
 // most 5 seconds. It is not an error if work then returns the error of its context.
@@ -51,18 +60,21 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 	lock.beginWork(caller)
 	defer func() {
 		stack.locks = stack.locks[:len(stack.locks)-1]
+		loss := lock.knownLoss()
 		wasStopped := lock.endWork()
 		if wasStopped && isEndOfLock(lock.ctx, err) {
 			err = nil
 		}
-		ended := lock.endBlock(wasStopped)
-		if ended != nil {
+		if wasStopped || !lock.claim.durable {
+			lock.releaseAfterWork(loss)
+		}
+		if loss != nil || lock.endsByItself() {
 			stack.owner = ""
 		}
-		if err == context.Canceled && CodeOf(ended) == CodeClaimLost {
+		if err == context.Canceled && loss != nil {
 			err = nil
 		}
-		err = cmp.Or(err, ended)
+		err = cmp.Or(afterWork(err), loss)
 	}()
 	return work(lock.Context(), lock)
 }
@@ -89,12 +101,26 @@ func isEndOfLock(ctx context.Context, err error) bool {
 	return false
 }
 
-func (l *Lock) endBlock(wasStopped bool) error {
-	if wasStopped || !l.claim.durable {
-		return l.Release()
+// knownLoss returns the loss that the client knows of now, without a request.
+func (l *Lock) knownLoss() error {
+	l.release.Lock()
+	defer l.release.Unlock()
+	if l.isReleased {
+		return l.released
 	}
-	if err := l.Check(); err != ErrReleased {
-		return err
+	l.claim.keeper.mutex.Lock()
+	defer l.claim.keeper.mutex.Unlock()
+	return l.claim.lossForWork()
+}
+
+// releaseAfterWork returns no error, which would make the app repeat finished work.
+func (l *Lock) releaseAfterWork(loss error) {
+	err := l.Release()
+	if err == nil || loss != nil {
+		return
 	}
-	return nil
+	if !hasEnded(err) {
+		go l.claim.keeper.sidecar.cleanUp(claimPath(l.claim.id))
+	}
+	slog.Warn("sidelock: cannot release the lock after its work", "claim_id", l.ClaimID, "error", err)
 }

@@ -10,7 +10,7 @@
 // Loss: the lock is certain until its Deadline, which moves on while the sidecar answers. At the deadline, or earlier if
 // the sidecar reports a loss, the lock's Context ends. Stop your work then.
 //
-// A process that is frozen for longer than the TTL loses its locks.
+// A process that is frozen past the Deadline loses its locks. A longer TTL does not prevent that: see Request.TTL.
 //
 // Restart of the sidecar: the lock stays yours if the sidecar has a state directory and is back before the deadline.
 package sidelock
@@ -27,11 +27,19 @@ import (
 )
 
 // Client takes locks from one sidecar. Many goroutines can use it at once; set its fields before that. Clients with the same
-// address and token file share their connections, so a client is cheap, and closing it is optional.
+// address and credentials share their connections, so a client is cheap, and closing it is optional.
 type Client struct {
 	// TokenFile has the token, if the sidecar requires one. New takes it from SIDELOCK_API_TOKEN_FILE. The file is read for
 	// each request, so you can replace the token at any time.
 	TokenFile string
+
+	// APIToken is the token itself. New takes it from SIDELOCK_API_TOKEN. TokenFile takes precedence, unless it comes from the
+	// environment and APIToken does not.
+	APIToken string `json:"-"`
+
+	// CAFile has the PEM certificates that an https address is verified against, in place of the system's roots. New takes it
+	// from SIDELOCK_API_CA_FILE.
+	CAFile string
 
 	// NoHolderInfo stops claims from carrying the program, process id, goroutine and call site. New sets it if
 	// SIDELOCK_HOLDER_INFO is 0.
@@ -46,17 +54,21 @@ type Client struct {
 	InjectTrace func(ctx context.Context, header http.Header)
 
 	address           string
+	fromEnvironment   credential
 	hasUsedTestServer *atomic.Bool // nil if the app or its test has chosen the address
 }
 
-// New returns a client of the sidecar at http://HOST:PORT or unix:PATH. For "", that is SIDELOCK_URL, or else
+// New returns a client of the sidecar at http://HOST:PORT, https://HOST[:PORT] or unix:PATH. For "", that is SIDELOCK_URL, or else
 // http://127.0.0.1:5625. While a server of sidelocktest.StartAsDefault runs, "" means that server.
 func New(url string) *Client {
 	client := &Client{
 		TokenFile:    os.Getenv("SIDELOCK_API_TOKEN_FILE"),
+		APIToken:     os.Getenv("SIDELOCK_API_TOKEN"),
+		CAFile:       os.Getenv("SIDELOCK_API_CA_FILE"),
 		NoHolderInfo: os.Getenv("SIDELOCK_HOLDER_INFO") == "0",
 		address:      cmp.Or(url, os.Getenv("SIDELOCK_URL"), "http://127.0.0.1:5625"),
 	}
+	client.fromEnvironment = credential{client.TokenFile, client.APIToken}
 	if url == "" && !testhook.HasTestSetURL() {
 		client.hasUsedTestServer = new(atomic.Bool)
 	}
@@ -147,10 +159,12 @@ func (c *Client) Close() error {
 }
 
 // CloseIdleConnections is Close without a result.
-func (c *Client) CloseIdleConnections() {
-	keeper := c.keeper()
-	keeper.closeUnusedStream()
-	keeper.sidecar.transport.CloseIdleConnections()
-}
+func (c *Client) CloseIdleConnections() { c.keeper().closeUnused() }
+
+// String omits the API token.
+func (c Client) String() string { return "sidelock.Client(" + c.address + ")" }
+
+// GoString omits the API token.
+func (c Client) GoString() string { return c.String() }
 
 func (c *Client) keeper() *keeper { return sharedKeeper(c.endpoint()) }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -12,7 +13,7 @@ import (
 type LockError struct {
 	Code       string        // what to decide by: CodeLockHeld, CodeWaitTimeout, CodeClaimLost, ...
 	Detail     string        // for people
-	Retryable  bool          // whether the same request may succeed later
+	Retryable  bool          // whether to repeat the call. Never set in an error of WithLock once the work has begun
 	RetryAfter time.Duration // when; 0 if that is not known
 	Reason     string        // why a claim was lost: a reason of the sidecar, deadline-passed or not-found (the sidecar restarted and does not know the claim)
 
@@ -39,6 +40,39 @@ func (e *LockError) Error() string {
 	}
 	return text
 }
+
+// Is lets errors.Is find a retryable error of a block's work in the copy that WithLock returns for it.
+func (e *LockError) Is(target error) bool {
+	original, _ := target.(*LockError)
+	return e != nil && original != nil && original.Retryable && *e == *original.withoutRetry()
+}
+
+func (e LockError) withoutRetry() *LockError {
+	e.Retryable, e.RetryAfter, e.RetryAfterMs = false, 0, 0
+	return &e
+}
+
+// afterWork is the error of a block whose work has returned err. It leaves err unchanged, because other goroutines may share it.
+func afterWork(err error) error {
+	var inner *LockError
+	switch {
+	case !errors.As(err, &inner) || inner == nil || !inner.Retryable:
+		return err
+	case err == error(inner):
+		return inner.withoutRetry()
+	}
+	return &workError{err, inner.withoutRetry()}
+}
+
+// workError makes errors.As find final in place of the retryable LockError that the work has wrapped.
+type workError struct {
+	error
+	final *LockError
+}
+
+func (e *workError) Unwrap() error { return e.error }
+
+func (e *workError) As(target any) bool { return errors.As(e.final, target) }
 
 // CodeOf returns the code of a LockError, and "" for any other error.
 func CodeOf(err error) string {
@@ -81,7 +115,7 @@ func lost(reason string) *LockError { return &LockError{Code: CodeClaimLost, Rea
 // isRetryable is for releases and observers, which also outlast the refusal of a proxy.
 func isRetryable(err error) bool {
 	var refused *LockError
-	return errors.As(err, &refused) && (refused.Retryable || refused.Code == CodeSidecarUnreachable)
+	return errors.As(err, &refused) && (refused.Retryable || refused.Code == CodeSidecarUnreachable && !strings.HasPrefix(refused.Detail, tlsFailed))
 }
 
 // claimError is the error of a request about a claim: a sidecar that does not know the claim has restarted and forgotten it.

@@ -23,11 +23,17 @@ func (k *keeper) watchIdle(s *stream, after time.Duration) {
 	})
 }
 
-func (k *keeper) closeUnusedStream() {
+// closeUnused closes the connections that no claim needs.
+func (k *keeper) closeUnused() {
 	k.mutex.Lock()
-	defer k.mutex.Unlock()
-	if k.stream != nil && k.unreleased == 0 {
+	isUnused := k.unreleased == 0
+	if isUnused && k.stream != nil {
 		k.closeStream()
+	}
+	k.mutex.Unlock()
+	k.sidecar.transport.CloseIdleConnections()
+	if isUnused {
+		k.renewals.transport.CloseIdleConnections()
 	}
 }
 

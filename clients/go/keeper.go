@@ -15,7 +15,8 @@ var keepers sync.Map
 
 // keeper keeps the claims of this process at one sidecar bound to a stream, and extends their deadlines in rounds.
 type keeper struct {
-	sidecar *sidecar
+	sidecar  *sidecar
+	renewals *sidecar // for the rounds, so that no waiting call takes their connection
 
 	mutex      sync.Mutex // also guards the claims and their locks; never held during I/O
 	stream     *stream
@@ -39,6 +40,7 @@ func sharedKeeper(at endpoint) *keeper {
 			durable:   map[string][]*claim{},
 			reentrant: map[reentryKey]*claim{},
 		}
+		fresh.renewals = fresh.sidecar.withOwnConnections()
 		found, _ = keepers.LoadOrStore(at, fresh)
 	}
 	return found.(*keeper)
@@ -114,7 +116,7 @@ func (k *keeper) round() {
 		batched, abandoned = batched[renew:], abandoned[abandon:]
 	}
 	for _, id := range single {
-		now, err := k.sidecar.show(context.Background(), id)
+		now, err := k.renewals.show(context.Background(), id)
 		if k.report(id, err); err == nil {
 			k.extend(id, s, now.deadline())
 		}
@@ -187,7 +189,7 @@ func (k *keeper) renewBatch(s *stream, claims, abandon []string) error {
 		Ended     map[string]string `json:"ended"`
 	}
 	sent := time.Now()
-	if err := k.sidecar.ask(context.Background(), "POST", "/v1/clients/"+s.clientID+"/renew", body, &answer); err != nil {
+	if err := k.renewals.ask(context.Background(), "POST", "/v1/clients/"+s.clientID+"/renew", body, &answer); err != nil {
 		if CodeOf(err) == CodeNotFound {
 			k.retire(s)
 		}

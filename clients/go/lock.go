@@ -72,7 +72,8 @@ func (l *Lock) Renew(ctx context.Context, ttl time.Duration) error {
 }
 
 // Release gives the lock back. If you had lost it before, Release returns that *LockError. After any other error, you can
-// call it again; if you do not, the lock ends with its lease. Otherwise a repeat returns the same.
+// call it again; if you do not, the lock ends with its lease. Otherwise a repeat returns the same. Retryable is about this
+// call: do not repeat the work.
 //
 // Release ends the Context before it frees the lock. If WithLock runs work under the lock on another goroutine, Release
 // also waits for that work to return, but for at most 5 seconds. Work that takes longer goes on without the lock.

@@ -17,8 +17,8 @@ const (
 	warnEvery       = time.Minute
 )
 
-// warnedAt is shared by all calls of the process.
-var warnedAt atomic.Pointer[time.Time]
+// outageWarning is shared by all calls of the process.
+var outageWarning rareWarning
 
 // isFinalRefusal reports whether err is an outage in which the request has left no session claim behind.
 func isFinalRefusal(err error) bool {
@@ -73,8 +73,15 @@ func (o *outage) pause(err error, waitLeft time.Duration, isStale bool) (time.Du
 }
 
 func warnOfOutage(err error) {
-	now, last := time.Now(), warnedAt.Load()
-	if (last == nil || now.Sub(*last) >= warnEvery) && warnedAt.CompareAndSwap(last, &now) {
-		go slog.Warn("sidelock: waiting for an outage to end", "error", err) // a full log pipe must not hold up a stream
+	outageWarning.log("sidelock: waiting for an outage to end", "error", err)
+}
+
+// rareWarning is logged at most once in warnEvery.
+type rareWarning struct{ loggedAt atomic.Pointer[time.Time] }
+
+func (w *rareWarning) log(message string, fields ...any) {
+	now, last := time.Now(), w.loggedAt.Load()
+	if (last == nil || now.Sub(*last) >= warnEvery) && w.loggedAt.CompareAndSwap(last, &now) {
+		go slog.Warn(message, fields...) // a full log pipe must not hold up a stream
 	}
 }

@@ -18,7 +18,12 @@ type Request struct {
 	Lock  string        `json:"lock,omitempty"`
 	Locks []LockSpec    `json:"locks,omitempty"`
 	Wait  time.Duration `json:"-"` // how long to wait for the lock; 0 tries once, and Forever has no limit
-	TTL   time.Duration `json:"-"` // how long the lock outlives a frozen process or a broken connection, such as a restart of the sidecar, or the last renewal if it is durable; 0 means the default of the lock's policy, or else 10 s
+
+	// TTL is how long the sidecar keeps the lock without a renewal; 0 means the default of the lock's policy, or else 10 s.
+	//
+	// A long TTL does not cover a pause of your process or an outage, unless the lock is durable: the Deadline is never further
+	// away than the sidecar's --session-ttl, by default 10 s. To stop at breakpoints, raise both.
+	TTL time.Duration `json:"-"`
 
 	Mode    string `json:"mode,omitempty"`    // exclusive (default), shared, or semaphore
 	Limit   int    `json:"limit,omitempty"`   // how many permits the semaphore has

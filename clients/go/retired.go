@@ -9,6 +9,7 @@ const retiredCheckEvery = time.Second
 // has the stream, so the stream stays open as long as a claim on it waits, is held, or has a deadline in the future.
 func (k *keeper) retire(s *stream) {
 	k.sidecar.transport.CloseIdleConnections() // they may lead to the old sidecar
+	k.renewals.transport.CloseIdleConnections()
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	if k.stream != s {

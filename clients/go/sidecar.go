@@ -13,22 +13,25 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
 const (
 	answerMax          = 5 * time.Second       // for a request that waits for no lock; the sidecar holds none back for longer than 3 s
 	retryEvery         = 50 * time.Millisecond // between two requests about one claim, at least
-	idleConnectionsMax = 64                    // those in use have no limit, because each waiting claim needs one
+	idleConnectionsMax = 64                    // waitQueue limits those in use
+	cleanupsMax        = 16                    // requests at a time, because thousands of calls can be cancelled at once
+	cleanupMax         = time.Minute           // how long the client tries to delete a claim in the background
 	lineBytesMax       = 16 << 20              // an event of a lock with many holders and a full queue is far below
 )
 
 // endpoint is a sidecar as the user names it.
 type endpoint struct {
-	address, tokenFile string
-	whyNone            string // set instead of the address if a test leaves the client without a sidecar
+	credential
+	address, caFile string
+	whyNone         string // set instead of the address if a test leaves the client without a sidecar
 }
 
 // sidecar sends HTTP requests over a pool of connections.
@@ -36,21 +39,30 @@ type sidecar struct {
 	endpoint
 	url       string // empty if the address is invalid
 	transport *http.Transport
+	cleanups  chan struct{}           // a semaphore
+	lastToken *atomic.Pointer[[]byte] // from the token file
 }
 
 func newSidecar(at endpoint) *sidecar {
-	// No proxy on the way to this host.
+	// Ignores HTTP_PROXY and HTTPS_PROXY.
 	transport := &http.Transport{MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleMax, DisableCompression: true}
-	s := &sidecar{endpoint: at, transport: transport}
+	s := &sidecar{endpoint: at, transport: transport, cleanups: make(chan struct{}, cleanupsMax), lastToken: new(atomic.Pointer[[]byte])}
 	if path, isUnix := strings.CutPrefix(at.address, "unix:"); isUnix {
 		s.url = "http://localhost"
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", path)
 		}
-	} else if place, err := url.Parse(at.address); err == nil && place.Scheme == "http" && place.Host != "" {
+	} else if place, err := url.Parse(at.address); err == nil &&
+		(place.Scheme == "http" && place.Host != "" || place.Scheme == "https" && place.Hostname() != "") {
 		s.url = strings.TrimRight(at.address, "/")
+		transport.DialTLSContext = (&tlsDialer{caFile: at.caFile}).dial
 	}
 	return s
+}
+
+func (s sidecar) withOwnConnections() *sidecar {
+	s.transport = s.transport.Clone()
+	return &s
 }
 
 func (s *sidecar) newRequest(ctx context.Context, method, path string, body []byte) (*http.Request, error) {
@@ -58,7 +70,7 @@ func (s *sidecar) newRequest(ctx context.Context, method, path string, body []by
 		return nil, &LockError{Code: CodeInvalidRequest, Detail: "this client has no address, and " + s.whyNone}
 	}
 	if s.url == "" {
-		detail := fmt.Sprintf("the sidecar's address must be http://HOST:PORT or unix:PATH, not %q", s.address)
+		detail := fmt.Sprintf("the sidecar's address must be http://HOST:PORT, https://HOST[:PORT] or unix:PATH, not %q", s.address)
 		return nil, &LockError{Code: CodeInvalidRequest, Detail: detail}
 	}
 	request, err := http.NewRequestWithContext(ctx, method, s.url+path, bytes.NewReader(body))
@@ -69,12 +81,16 @@ func (s *sidecar) newRequest(ctx context.Context, method, path string, body []by
 	if body != nil {
 		request.Header["Content-Type"] = []string{"application/json"}
 	}
-	if s.tokenFile != "" {
-		token, err := os.ReadFile(s.tokenFile)
-		if err != nil {
-			return nil, &LockError{Code: CodeUnauthorized, Detail: "cannot read the token file: " + err.Error()}
-		}
-		request.Header.Set("Authorization", "Bearer "+string(bytes.TrimSpace(token)))
+	if request.URL.Scheme == "https" {
+		// A TLS tunnel adds no header, and the sidecar would take a stream that it cuts for the death of this process.
+		request.Header["X-Forwarded-Proto"] = []string{"https"}
+	}
+	token, err := s.token()
+	if err != nil {
+		return nil, err
+	}
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
 	}
 	return request, nil
 }
@@ -89,7 +105,7 @@ const (
 func (s *sidecar) exchange(request *http.Request, into any) (status int, err error) {
 	answer, err := s.transport.RoundTrip(request)
 	if err != nil {
-		if failed := (*net.OpError)(nil); errors.As(err, &failed) && failed.Op == "dial" {
+		if isFailedDial(err) {
 			return notSent, s.unreachable(err)
 		}
 		return noAnswer, s.unreachable(err)
@@ -109,7 +125,21 @@ func (s *sidecar) exchange(request *http.Request, into any) (status int, err err
 	return answer.StatusCode, nil
 }
 
+func isFailedDial(err error) bool {
+	var failed *net.OpError
+	return errors.As(err, &failed) && failed.Op == "dial"
+}
+
+// isOutOfFiles recognizes EMFILE and ENFILE by their text, which is all that a failed name lookup keeps.
+func isOutOfFiles(err error) bool { return strings.Contains(err.Error(), "too many open files") }
+
 func (s *sidecar) unreachable(why error) error {
+	if isOutOfFiles(why) {
+		return unreachable(fmt.Sprintf("cannot connect to %s (%v): raise the limit on open files (%d), or close some", s.address, why, fileLimit()))
+	}
+	if advice := tlsAdvice(why); advice != "" {
+		return &LockError{Code: CodeSidecarUnreachable, Detail: fmt.Sprintf("%s%s (%v): %s", tlsFailed, s.address, why, advice)}
+	}
 	return unreachable(fmt.Sprintf("no answer from a sidecar at %s (%v): start it, or set SIDELOCK_URL", s.address, why))
 }
 
@@ -237,6 +267,17 @@ func (s *sidecar) release(path string, async bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
 	defer cancel()
 	return claimError(retry(ctx, func() error { return s.askWithHeader(ctx, "DELETE", path, header, nil, nil) }))
+}
+
+// cleanUp deletes a claim for which no caller waits.
+func (s *sidecar) cleanUp(path string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), cleanupMax)
+	defer cancel()
+	return claimError(retry(ctx, func() error {
+		s.cleanups <- struct{}{}
+		defer func() { <-s.cleanups }()
+		return s.ask(ctx, "DELETE", path, nil, nil)
+	}))
 }
 
 // retry repeats a request while a sidecar that restarts cannot answer it, until ctx ends.

@@ -19,7 +19,7 @@ func (c *Client) endpoint() endpoint {
 			return endpoint{whyNone: "its test server has stopped: call sidelocktest.StartAsDefault in each test that takes locks"}
 		}
 	}
-	return endpoint{address: c.address, tokenFile: c.TokenFile}
+	return endpoint{address: c.address, caFile: c.CAFile, credential: c.credential()}
 }
 
 // reportBreak does not wait for the sidecar's event, which comes a moment later, and for a durable claim not at all.

@@ -53,4 +53,5 @@ func (l locker) Lock(ctx context.Context, key string) (gocron.Lock, error) {
 
 type held struct{ lock lease.Lease }
 
+// Unlock fails only if the lock was lost during the run.
 func (h held) Unlock(context.Context) error { return h.lock.Release() }

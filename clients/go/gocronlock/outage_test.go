@@ -65,8 +65,12 @@ func TestARunThatEndsDuringAnOutageFreesItsLockAfterwards(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if way.Cut(); job.Unlock(context.Background()) == nil {
-		t.Fatal("the release has reached the sidecar")
+	way.Cut()
+	if err := job.Unlock(context.Background()); err != nil {
+		t.Fatal("the finished run fails:", err)
+	}
+	if state, err := server.Client.Read(context.Background(), "job"); state.State != "held" {
+		t.Fatal("the release has reached the sidecar", err)
 	}
 	way.Restore()
 	mustLock(t, server.Client, sidelock.Request{Lock: "job", Wait: time.Minute})

@@ -16,6 +16,10 @@
 // WhileHeld is what makes this safer than a Lease. Its context ends as soon as the lock is lost, a release waits for its function,
 // and the fencing token lets your database refuse late writes. When the process dies, the lock is free at once.
 //
+// With WhileHeld, an outage that outlasts the lock's deadline, by default at most 10 s, ends the work whatever LeaseDuration is.
+// This candidate then idles until its elector gives up, after RenewDeadline. So keep RenewDeadline short. To ride through longer
+// outages of the cluster, raise the sidecar's --session-ttl.
+//
 // Without WhileHeld, the work hears of a loss only from the elector, after RenewDeadline. The lock then behaves as a Lease does:
 // it stays held for LeaseDuration after the last renewal, and ReleaseOnCancel does not wait for the work.
 package leaderlock

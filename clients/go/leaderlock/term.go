@@ -45,7 +45,7 @@ func beginTerm(ctx context.Context, client *sidelock.Client, name string, record
 	t, request := &term{duration: leaseOf(record)}, sidelock.Request{Lock: name, Value: string(value), Candidate: true}
 	if hearsOfLoss {
 		t.lock, err = client.Lock(ctx, request)
-		t.release = t.lock.Release
+		t.release = func() error { return lease.Finish(t.lock) }
 	} else {
 		var taken lease.Lease
 		request.TTL = t.duration

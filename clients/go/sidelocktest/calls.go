@@ -30,11 +30,12 @@ func (s *Server) Hold(t testing.TB, request sidelock.Request) *sidelock.Lock {
 	if err != nil {
 		t.Fatalf("cannot let somebody else hold the lock: %v", err)
 	}
+	s.withChanges(func(made *changes) { made.holds = append(made.holds, lock) })
 	return lock
 }
 
-// Lose takes a lock from all its holders: their Context ends, and Check returns CodeClaimLost. The test fails unless the app
-// holds the lock.
+// Lose takes a lock from all its holders: when it returns, their Context has ended, and Check returns CodeClaimLost. The test
+// fails unless the app holds the lock.
 func (s *Server) Lose(t testing.TB, name string) {
 	t.Helper()
 	var tokens []int64
@@ -50,15 +51,18 @@ func (s *Server) Lose(t testing.TB, name string) {
 func (s *Server) BeginOutage(t testing.TB) {
 	t.Helper()
 	s.call(t, "POST", "outage")
+	s.withChanges(func(made *changes) { made.hasOutage = true })
 }
 
 // EndOutage brings the cluster back, and returns when it grants locks.
 func (s *Server) EndOutage(t testing.TB) {
 	t.Helper()
 	s.call(t, "DELETE", "outage")
+	s.withChanges(func(made *changes) { made.hasOutage = false })
 }
 
-// AssertNothingHeld fails the test if the app has not released a lock. The locks of Hold do not count.
+// AssertNothingHeld fails the test if the app has not released a lock, or still waits for one. The locks of Hold and waiting
+// campaigns do not count.
 func (s *Server) AssertNothingHeld(t testing.TB) {
 	t.Helper()
 	if names := s.call(t, "GET", "held"); names != "" {

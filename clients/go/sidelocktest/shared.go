@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	sidelock "sidelock.dev/go"
@@ -27,9 +26,9 @@ const (
 var testWithTurn atomic.Pointer[string]
 
 // takeTurn waits until no other test uses a running server, and frees the locks that earlier tests have left.
-func takeTurn(t testing.TB, server *Server) error {
+func takeTurn(t scope, server *Server) error {
 	name := t.Name()
-	if other := testWithTurn.Load(); other != nil && strings.HasPrefix(name+"/", *other+"/") {
+	if other := testWithTurn.Load(); other != nil && (*other == name || encloses(*other, name)) {
 		return fmt.Errorf("cannot provide a second server while %s uses the first; share the first, or unset the variable", *other)
 	}
 	t.Cleanup(server.Client.CloseIdleConnections)
@@ -47,7 +46,7 @@ func takeTurn(t testing.TB, server *Server) error {
 }
 
 // takeTurnAtOldServer takes the steps that the server takes from 0.5.0 on.
-func takeTurnAtOldServer(t testing.TB, server *Server) error {
+func takeTurnAtOldServer(t scope, server *Server) error {
 	ctx := context.Background()
 	turn, err := server.Client.TryLock(ctx, sidelock.Request{Lock: turnLock, Wait: turnWaitMax})
 	if err != nil {

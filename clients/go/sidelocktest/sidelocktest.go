@@ -48,25 +48,35 @@ func Start(t testing.TB) *Server {
 
 // StartAsDefault is like Start, and makes each client from sidelock.New("") use the server. Such a client fails while several
 // of these servers run, so parallel tests call Start instead. Locks that the app still holds at the end are lost.
+//
+// If StartForSuite or a parent test has started the default server, the test gets that one. The end of the test then undoes only
+// its own Hold and BeginOutage, and the app keeps its locks.
 func StartAsDefault(t testing.TB) *Server {
 	t.Helper()
+	if server := borrow(t); server != nil {
+		return server
+	}
 	return start(t, true)
 }
 
-func start(t testing.TB, isDefault bool) *Server {
+func start(t scope, isDefault bool) *Server {
 	t.Helper()
 	server := findOrStart(t)
 	remove := testhook.Add(server.URL, isDefault)
+	if isDefault {
+		defaultServers.Store(server, t.Name())
+	}
 	t.Cleanup(func() {
 		remove(&sidelock.LockError{Code: sidelock.CodeDraining, Detail: "the test has ended while this call waited"})
 		if isDefault {
+			defaultServers.Delete(server)
 			testhook.ReportBreak(server.URL, func(held map[string]int64) bool { return held[turnLock] == 0 })
 		}
 	})
 	return server
 }
 
-func findOrStart(t testing.TB) *Server {
+func findOrStart(t scope) *Server {
 	t.Helper()
 	url := strings.TrimRight(os.Getenv("SIDELOCK_TEST_URL"), "/")
 	if url == "" {
@@ -84,11 +94,11 @@ func findOrStart(t testing.TB) *Server {
 
 func serverAt(url string) *Server {
 	client := sidelock.New(url)
-	client.TokenFile = ""
+	client.TokenFile, client.APIToken, client.CAFile = "", "", ""
 	return &Server{URL: url, Client: client}
 }
 
-func startPrivate(t testing.TB) *Server {
+func startPrivate(t scope) *Server {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)

@@ -27,11 +27,9 @@ func main() {
 
 func call(client *sidelock.Client, number int) error {
 	request := sidelock.Request{Lock: "calls/example", Limit: 3, Wait: time.Minute}
-	lock, err := client.Lock(context.Background(), request)
-	if err != nil {
-		return err
-	}
-	fmt.Println("call", number, "runs with token", lock.Token)
-	time.Sleep(100 * time.Millisecond)
-	return lock.Release()
+	return client.WithLock(context.Background(), request, func(_ context.Context, lock *sidelock.Lock) error {
+		fmt.Println("call", number, "runs with token", lock.Token)
+		time.Sleep(100 * time.Millisecond)
+		return nil
+	})
 }

@@ -8,7 +8,7 @@ import (
 
 var client = sidelock.New("")
 
-func Checkout(ctx context.Context, order string, charge func()) (string, error) {
+func Checkout(ctx context.Context, order string, prepare, charge func()) (string, error) {
 	lock, err := client.TryLock(ctx, sidelock.Request{Lock: "orders/" + order})
 	if err != nil {
 		return "", err
@@ -17,9 +17,10 @@ func Checkout(ctx context.Context, order string, charge func()) (string, error) 
 		return "busy", nil
 	}
 	defer lock.Release()
-	charge()
-	if lock.Check() != nil {
+	prepare()
+	if lock.Check() != nil { // just before the step that cannot be undone
 		return "lost", nil
 	}
+	charge()
 	return "shipped", nil
 }

@@ -5,6 +5,7 @@ package lease
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"net/url"
 	"strings"
 	"time"
@@ -54,18 +55,31 @@ func Take(ctx context.Context, client *sidelock.Client, request sidelock.Request
 	return Lease{lock, request.Durable, stop}, nil
 }
 
-// Release gives the lock back. After a failure it goes on trying in the background, while the lease lasts.
+// Release stops the renewals, and calls Finish.
 func (l Lease) Release() error {
 	l.stopRenewing()
-	err := l.Lock.Release()
+	return Finish(l.Lock)
+}
+
+// Finish releases a lock whose work has ended, and returns only a loss from before that. It logs a failed release, and goes on
+// trying in the background until the lock's deadline.
+func Finish(lock *sidelock.Lock) error {
+	ended := lock.Check()
+	err := lock.Release()
+	if sidelock.CodeOf(ended) == sidelock.CodeClaimLost {
+		return ended
+	}
 	if mayBeHeld(err) {
 		go func() {
-			for err := err; mayBeHeld(err) && time.Now().Before(l.Deadline()); err = l.Lock.Release() {
+			for err := err; mayBeHeld(err) && time.Now().Before(lock.Deadline()); err = lock.Release() {
 				time.Sleep(releaseEvery)
 			}
 		}()
 	}
-	return err
+	if err != nil && ended == nil {
+		slog.Warn("sidelock: cannot release the lock after its work", "claim_id", lock.ClaimID, "error", err)
+	}
+	return nil
 }
 
 func mayBeHeld(release error) bool {

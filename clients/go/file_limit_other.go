@@ -1,0 +1,5 @@
+//go:build !unix
+
+package sidelock
+
+func fileLimit() int { return assumedFileLimit }

@@ -1,7 +1,7 @@
 /** The requests from a claim to its grant. */
 import { traceHeaders } from "./caller.js";
 import { Claim, newId } from "./claim.js";
-import { cleanUp } from "./cleanup.js";
+import { withdraw } from "./cleanup.js";
 import { monotonic, sleep } from "./clock.js";
 import { LockError, LockLost, NoAnswer } from "./errors.js";
 import type { Keeper } from "./keeper.js";
@@ -10,6 +10,7 @@ import { FINAL_CODES, isOutage, Outage } from "./outage.js";
 import { claimPath, RETRY_MS } from "./sidecar.js";
 import { withLinkedAbort } from "./signals.js";
 import { endedTestServers, testServers } from "./test-servers.js";
+import { joinWaiters, type Nesting, queueTimeout } from "./waiters.js";
 
 /** Of one request; the client times a longer wait itself. */
 const WAIT_MAX_MS = 3_600_000;
@@ -20,6 +21,8 @@ export class Acquisition {
   readonly #keeper: Keeper;
   readonly #fields: Record<string, unknown>;
   readonly #asyncRelease: boolean;
+  readonly #isCandidate: boolean;
+  readonly #nesting: Nesting;
   readonly #headers: Record<string, string> | undefined;
   readonly #waitUntil: number;
   readonly #outage = new Outage();
@@ -31,10 +34,12 @@ export class Acquisition {
   /** In the last attempt. */
   #wasSent = false;
 
-  constructor(keeper: Keeper, fields: Record<string, unknown>, options: LockOptions) {
+  constructor(keeper: Keeper, fields: Record<string, unknown>, options: LockOptions, nesting: Nesting) {
     this.#keeper = keeper;
     this.#fields = fields;
     this.#headers = options.candidate ? { ...traceHeaders(), prefer: "candidate" } : traceHeaders();
+    this.#isCandidate = Boolean(options.candidate);
+    this.#nesting = nesting;
     this.#signal = options.signal;
     this.#asyncRelease = Boolean(options.asyncRelease);
     this.#claim = new Claim(newId(), Boolean(fields.durable));
@@ -57,8 +62,13 @@ export class Acquisition {
 
   async #run(): Promise<Claim> {
     const { idle } = this.#keeper.renewer;
+    const ticket = this.#waitMs > 0 ? joinWaiters(this.#keeper.sidecar.url, this.#fields, this.#isCandidate, this.#nesting) : undefined;
     idle.pin(this);
     try {
+      if (ticket && !ticket.isAdmitted) {
+        if (!(await ticket.wait(this.#waitMs, this.#signal))) throw queueTimeout();
+        this.#shortenWait();
+      }
       const claim = await this.#repeatAttempts();
       if (!claim.durable && !claim.lost) idle.pin(claim);
       return claim;
@@ -67,6 +77,7 @@ export class Acquisition {
       this.#signal?.throwIfAborted();
       throw this.#forCaller(error);
     } finally {
+      ticket?.leave();
       idle.unpin(this);
     }
   }
@@ -81,8 +92,12 @@ export class Acquisition {
         await unlessAborted(sleep(await this.#prepareRepeat(error, existed)), this.#signal);
       }
       if (this.#claim.lost ?? this.#claim.ended) await this.#replaceClaim();
-      if (this.#waitMs > 0) this.#waitMs = Math.max(Math.round(this.#waitUntil - monotonic()), 1);
+      this.#shortenWait();
     }
+  }
+
+  #shortenWait(): void {
+    if (this.#waitMs > 0) this.#waitMs = Math.max(Math.round(this.#waitUntil - monotonic()), 1);
   }
 
   async #attempt(): Promise<Claim> {
@@ -99,19 +114,31 @@ export class Acquisition {
     const call = { body: this.#body(), headers: this.#headers, timeoutMs, signal };
     claim.accept(asked, await sidecar.request("PUT", clientId ? `${path}?client=${clientId}` : path, call));
     if (!clientId && !claim.durable) await renewer.openForClaim(claim.id);
-    // The safe time counts from the grant, and after a wait nobody knows when that was.
-    const now = monotonic();
-    if (claim.isEarly(asked, now)) claim.accept(now, await sidecar.request("GET", path, { signal }));
-    // A sidecar that has restarted since the grant promises nothing for a durable claim.
-    if (claim.durable && claim.deadline <= now) {
-      claim.accept(monotonic(), await sidecar.request("POST", `${path}/renew`, { body: {}, signal }));
-    }
+    if (claim.isEarly(asked, monotonic())) await this.#refreshDeadline();
     signal?.throwIfAborted();
     claim.asyncRelease = this.#asyncRelease;
     this.#keeper.keep(claim);
     renewer.catchUp();
     if (!claim.durable && renewer.clientId !== clientId) renewer.send({ kind: "rebind" });
     return claim;
+  }
+
+  /**
+   * The safe time counts from the grant, and after a wait nobody knows when that was. A full sidecar of an earlier release admits
+   * only a renewal. For a durable claim that costs a commit, so a read comes first.
+   */
+  async #refreshDeadline(): Promise<void> {
+    const { sidecar } = this.#keeper;
+    const [claim, signal, path, asked] = [this.#claim, this.#signal, claimPath(this.#claim.id), monotonic()];
+    if (claim.durable) {
+      try {
+        claim.accept(asked, await sidecar.request("GET", path, { signal }));
+        if (claim.deadline > asked) return; // else the sidecar has restarted since the grant
+      } catch (error) {
+        if (error instanceof LockLost) throw error;
+      }
+    }
+    claim.accept(monotonic(), await sidecar.request("POST", `${path}/renew`, { body: {}, signal }));
   }
 
   get #isLong(): boolean {
@@ -157,7 +184,7 @@ export class Acquisition {
   /** A DELETE that overtakes the claim uses its id up. */
   async #withdraw(): Promise<void> {
     this.#keeper.forget(this.#claim);
-    if (this.#mayExist) await cleanUp(this.#keeper.sidecar, claimPath(this.#claim.id) + (this.#clientId ? "?unused=true" : ""));
+    if (this.#mayExist) await withdraw(this.#keeper.sidecar, claimPath(this.#claim.id) + (this.#clientId ? "?unused=true" : ""));
   }
 
   #forCaller(error: unknown): unknown {

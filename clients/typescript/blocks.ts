@@ -13,6 +13,7 @@ import { LockError } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import type { LockOptions } from "./options.js";
 import { TIMER_MAX_MS } from "./sidecar.js";
+import type { Nesting } from "./waiters.js";
 
 const current = new AsyncLocalStorage<Block>();
 
@@ -49,6 +50,18 @@ export class Block {
       block.#isNested = true;
       block.onNested?.();
     });
+  }
+
+  /** For a call that has no block of its own. */
+  static get nestingOfCaller(): Nesting {
+    const outer = current.getStore();
+    return outer && outer.#held ? "in block" : "none";
+  }
+
+  /** Known after `open`. */
+  get nesting(): Nesting {
+    if (!this.#outer) return "none";
+    return this.#outer.#heir === this ? "nested" : "in block";
   }
 
   get enclosesCaller(): boolean {

@@ -65,7 +65,7 @@ export class Claim {
     this.deadline = this.durable ? deadline : Math.max(this.deadline, deadline);
   }
 
-  /** Whether the answer to the request of `asked` took so long that a GET would give a much later deadline. */
+  /** Whether the answer to the request of `asked` took so long that another would give a much later deadline. */
   isEarly(asked: number, now: number): boolean {
     return now - asked > (this.deadline - asked) * (this.durable ? DURABLE_EARLY_MAX : 1 / 3);
   }

@@ -1,5 +1,6 @@
 /** The entry to all functions of the package. */
 import { Acquisition } from "./acquisition.js";
+import { Block } from "./blocks.js";
 import { type Callee, holderInfo } from "./caller.js";
 import { Claim } from "./claim.js";
 import { Election } from "./election.js";
@@ -8,7 +9,7 @@ import { type Keeper, keeperOf } from "./keeper.js";
 import { Lock } from "./lock.js";
 import { checkOptions, fieldsOf, type LockOptions, type Locks, lockSet } from "./options.js";
 import { type LockState, read, verify } from "./reads.js";
-import { claimPath } from "./sidecar.js";
+import { claimPath, type Credentials } from "./sidecar.js";
 import { hasTestSetUrl, testServers, testServerUrl } from "./test-servers.js";
 import { runLocked } from "./work.js";
 
@@ -21,8 +22,23 @@ export interface ClientOptions {
    * so you can replace the token at any time.
    */
   tokenFile?: string;
+  /** The token itself. The default is `SIDELOCK_API_TOKEN`. An option takes precedence over a variable, and otherwise the file does. */
+  apiToken?: string;
+  /** Has the PEM certificates that an `https://` address is verified against. The default is `SIDELOCK_API_CA_FILE`, or else Node's roots. */
+  caFile?: string;
   /** `false`, or `SIDELOCK_HOLDER_INFO=0`, keeps program, process id, thread and call site out of claims. */
   holderInfo?: boolean;
+}
+
+function credentialsOf({ tokenFile, apiToken, caFile }: ClientOptions): Credentials {
+  for (const [name, value] of Object.entries({ apiToken, caFile })) {
+    if (typeof (value ?? "") !== "string") throw new TypeError(`${name} must be a string`);
+  }
+  return {
+    tokenFile: tokenFile ?? (apiToken ? undefined : process.env.SIDELOCK_API_TOKEN_FILE),
+    apiToken: apiToken ?? process.env.SIDELOCK_API_TOKEN,
+    caFile: caFile ?? process.env.SIDELOCK_API_CA_FILE,
+  };
 }
 
 /** Takes locks from one sidecar. Clients are cheap, and closing them is optional: they share their connections. */
@@ -34,8 +50,8 @@ export class Client {
   readonly #holderInfo: boolean;
 
   /**
-   * `url` is `http://HOST:PORT` or `unix:PATH`. The default is `SIDELOCK_URL`, or else `http://127.0.0.1:5625`. While a test
-   * server runs, the default is that server.
+   * `url` is `http://HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`. The default is `SIDELOCK_URL`, or else `http://127.0.0.1:5625`.
+   * While a test server runs, the default is that server.
    */
   constructor(url?: string, options: ClientOptions = {}) {
     if (String(url) === "[object Object]") {
@@ -44,7 +60,7 @@ export class Client {
     const hasAddress = url !== undefined || hasTestSetUrl();
     if (url === undefined) url = process.env.SIDELOCK_URL || "http://127.0.0.1:5625";
     this.#defaultUrl = hasAddress ? undefined : url;
-    this.#lastKeeper = keeperOf(url, options.tokenFile ?? process.env.SIDELOCK_API_TOKEN_FILE);
+    this.#lastKeeper = keeperOf(url, credentialsOf(options));
     this.#holderInfo = options.holderInfo ?? process.env.SIDELOCK_HOLDER_INFO !== "0";
   }
 
@@ -67,6 +83,8 @@ export class Client {
    * Holds the lock while `work` runs, and resolves with its result. Rejects with the error of `work`, or else with LockLost
    * if the lock was lost, also in place of the AbortError that the loss has caused. If a release from elsewhere ends `work`
    * in that way, the result is undefined. A durable lock stays. Generators are refused.
+   *
+   * Once `work` has begun, no error is `retryable`, not even that of a nested call. A failed release is only a warning.
    *
    * If `work` fails, the lock's `signal` is aborted before the release, for whatever `work` has left running.
    *
@@ -130,16 +148,17 @@ export class Client {
 
   get #keeper(): Keeper {
     if (this.#defaultUrl === undefined) return this.#lastKeeper;
-    if (testServers.has(this.#defaultUrl)) return (this.#lastKeeper = keeperOf(this.#defaultUrl, undefined));
+    if (testServers.has(this.#defaultUrl)) return (this.#lastKeeper = keeperOf(this.#defaultUrl));
     this.#hasUsedTestServer ||= testServers.size > 0;
-    if (this.#hasUsedTestServer) this.#lastKeeper = keeperOf(testServerUrl(), undefined);
+    if (this.#hasUsedTestServer) this.#lastKeeper = keeperOf(testServerUrl());
     return this.#lastKeeper;
   }
 
   async #lock(locks: Locks, options: LockOptions, callee: Callee): Promise<Lock> {
     checkOptions(options);
     if (options.reentrant) throw new LockError("invalid-request", "only withLock can be reentrant");
-    return new Lock(this.#keeper, await new Acquisition(this.#keeper, this.#fields(locks, options, callee), options).run());
+    const fields = this.#fields(locks, options, callee);
+    return new Lock(this.#keeper, await new Acquisition(this.#keeper, fields, options, Block.nestingOfCaller).run());
   }
 
   /** Not async: the app must get the very promise of `runLocked`. */

@@ -1,4 +1,5 @@
 /** Errors, and how the sidecar's answers become them. */
+import { isOutOfFiles } from "./file-limit.js";
 
 /** The claim that stands in the way of a refused one. Access rules may hide any field. */
 export interface ClaimSummary {
@@ -27,17 +28,30 @@ function keepName(errorClass: object, name: string): void {
   Object.defineProperty(errorClass, "name", { value: name });
 }
 
+/** Makes `instanceof` accept the errors of other copies of the package, as bundlers and `require` beside `import` load them. */
+function shareIdentity(errorClass: { name: string; prototype: object }): void {
+  const brand = Symbol.for(`sidelock.${errorClass.name}`);
+  Object.defineProperty(errorClass.prototype, brand, { value: true });
+  Object.defineProperty(errorClass, Symbol.hasInstance, {
+    value(this: object, value: unknown): boolean {
+      // Subclasses inherit this method.
+      return this === errorClass ? isObject(value) && brand in value : Function.prototype[Symbol.hasInstance].call(this, value);
+    },
+  });
+}
+
 /** The sidecar refused a request, or did not answer. */
 export class LockError extends Error {
   static {
     keepName(this, "LockError");
+    shareIdentity(this);
   }
 
   /** What to decide by: `lock-held`, `wait-timeout`, ..., and `sidecar-unreachable` if nobody answers. */
   readonly code: string;
   /** For people. */
   readonly detail: string;
-  /** Whether the same request may succeed later. */
+  /** Whether to repeat the call. False in an error of `withLock` or `lead` once the work has begun. */
   readonly retryable: boolean;
   /** When, if that is known. */
   readonly retryAfterMs: number | undefined;
@@ -84,6 +98,7 @@ function summaryOf(holder: Record<string, unknown>): ClaimSummary {
 export class LockLost extends LockError {
   static {
     keepName(this, "LockLost");
+    shareIdentity(this);
   }
 
   /** A reason of the sidecar, `deadline-passed`, `resigned`, or `not-found`: the sidecar restarted and does not know the claim. */
@@ -115,6 +130,29 @@ export class NoAnswer extends LockError {
 
   get arguments(): ConstructorParameters<typeof NoAnswer> {
     return this.#arguments;
+  }
+}
+
+/** @internal */
+export function failedConnection(url: string, error: NodeJS.ErrnoException): NoAnswer {
+  const advice = isOutOfFiles(error) ? "raise the limit on open files, or close some" : undefined;
+  return new NoAnswer(url, error.message || String(error.code), false, advice); // an AggregateError has no message
+}
+
+/**
+ * Clears `retryable` in an error that leaves a block, and in the errors that it wraps: a repeat would run the work again.
+ * @internal
+ */
+export function forbidRetry(thrown: unknown): void {
+  const errors = new Set([thrown]);
+  for (const error of errors) {
+    if (!isObject(error)) continue;
+    if (error instanceof LockError && error.retryable) {
+      const problem = { ...error.problem, retryable: false, retry_after_ms: undefined };
+      // An assignment would throw if the app has frozen the error.
+      for (const [name, value] of Object.entries({ retryable: false, retryAfterMs: undefined, problem })) Reflect.set(error, name, value);
+    }
+    for (const inner of [error.cause, error.errors, error.error, error.suppressed].flat()) errors.add(inner);
   }
 }
 

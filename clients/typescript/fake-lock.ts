@@ -13,7 +13,7 @@ export class FakeLock extends Lock {
     const claim = new Claim("fake", false);
     claim.deadline = Infinity;
     for (const [name, token] of Object.entries(tokens)) claim.tokens.set(name, token);
-    super(keeperOf("unix:/dev/null", undefined), claim);
+    super(keeperOf("unix:/dev/null"), claim);
     this.#claim = claim;
   }
 

@@ -4,7 +4,7 @@ import { clearTimeout, monotonic, setImmediate, setTimeout } from "./clock.js";
 import { LockLost } from "./errors.js";
 import { RenewerLink } from "./renewer-link.js";
 import { RetiredStreams } from "./retired.js";
-import { delayUntil, Sidecar } from "./sidecar.js";
+import { type Credentials, delayUntil, Sidecar } from "./sidecar.js";
 
 /** Only the grant shows the lease, which a policy may set. Until then, a claim is renewed as if its lease were at most this. */
 const ASSUMED_LEASE_MS = 3_000;
@@ -12,9 +12,9 @@ const ASSUMED_LEASE_MS = 3_000;
 const keepers = new Map<string, Keeper>();
 
 /** All clients of a sidecar share one keeper, with its connections. */
-export function keeperOf(url: string, tokenFile: string | undefined): Keeper {
-  const key = JSON.stringify([url, tokenFile || ""]);
-  const keeper = keepers.get(key) ?? new Keeper(new Sidecar(url, tokenFile));
+export function keeperOf(url: string, credentials: Credentials = {}): Keeper {
+  const key = JSON.stringify([url, credentials.tokenFile || "", credentials.apiToken || "", credentials.caFile || ""]);
+  const keeper = keepers.get(key) ?? new Keeper(new Sidecar(url, credentials));
   keepers.set(key, keeper);
   return keeper;
 }

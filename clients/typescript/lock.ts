@@ -29,6 +29,8 @@ export class Lock {
   /** The async context of the code that has taken the lock, for the listeners of `signal`. */
   readonly #context = new AsyncResource("SidelockLock");
   #released: Promise<void> | undefined;
+  /** A loss that only the response to the release has shown. */
+  #lateLoss: LockLost | undefined;
   #isHeld = true;
   #isFree = false;
   /** A loss, or the request to stop. */
@@ -139,7 +141,7 @@ export class Lock {
 
   /**
    * Gives the lock back. Rejects with LockLost if you had lost it before. Repeat it if it fails for another reason; else a
-   * repeat does nothing more.
+   * repeat does nothing more. `retryable` is about this call: do not repeat the work.
    *
    * From a timer, a signal handler or an event handler, or from outside the lock's `withLock`, it first aborts `signal`.
    * The work of `withLock` then keeps the lock until it ends, but for at most 5 seconds. The call waits for that.
@@ -149,9 +151,20 @@ export class Lock {
     return isFromHolder ? this.#releaseOnce() : this.giveUp("released");
   }
 
-  /** As your own `release`, but a durable lock stays. */
+  /** As your own `release`, but a durable lock stays. Rejects only if you had lost the lock: a failed release is a warning. */
   async [Symbol.asyncDispose](): Promise<void> {
-    if (!this.#claim.durable) await (this.#block ? this.release() : this.#releaseOnce());
+    if (!this.#claim.durable) await this.#finish(this.#block ? this.release() : this.#releaseOnce());
+  }
+
+  /** Rejects only with a loss from before the end of the work. Any other error would make the app repeat finished work. */
+  async #finish(release: Promise<void>): Promise<void> {
+    const loss = this.#claim.lost ?? this.#lateLoss;
+    try {
+      await release;
+    } catch (error) {
+      if (loss) throw loss;
+      process.emitWarning(`cannot release the lock after its work (claim ${this.claimId}): ${error}`, "SidelockWarning");
+    }
   }
 
   /**
@@ -218,7 +231,7 @@ export class Lock {
     this.#block = undefined;
     inBlocks.delete(this);
     this.#endWorkWait?.();
-    if (!this.#claim.durable || this.#stop) await this.#releaseOnce();
+    if (!this.#claim.durable || this.#stop) await this.#finish(this.#releaseOnce());
     else if (!this.#claim.released) this.check();
   }
 
@@ -259,7 +272,7 @@ export class Lock {
       else await sidecar.insist("DELETE", renewer.clientId ? `${path}?client=${renewer.clientId}` : path, { headers });
       if (!renewer.clientId) renewer.send({ kind: "close", streamId: claim.id }); // the claim may have a stream of its own
     } catch (error) {
-      if (error instanceof LockLost) throw error;
+      if (error instanceof LockLost) throw (this.#lateLoss = error);
       this.#released = undefined;
       if (!claim.durable) {
         // The caller can repeat the release, but the end of a scope does not.

@@ -19,8 +19,10 @@ export interface LockOptions extends Omit<LockSpec, "name"> {
   /** How long to wait for the lock; 0 or absent tries once, and `Infinity` has no limit. */
   waitMs?: number;
   /**
-   * For how long the lock outlives a broken connection, such as a restart of the sidecar. A durable lock ends so long after
-   * its last renewal. The default is that of the lock's policy, or else 10000.
+   * For how long the sidecar keeps the lock without a renewal. The default is that of the lock's policy, or else 10000.
+   *
+   * A long time does not cover a pause of the process or an outage, unless the lock is durable: its `deadline` is never further
+   * away than the sidecar's `--session-ttl`, by default 10 seconds.
    */
   ttlMs?: number;
   /** Ends the wait. After the grant it has no effect. */

@@ -18,8 +18,18 @@ const OVER_AFTER_MS = 10_000;
 const WARN_AFTER_MS = 2000;
 const WARN_EVERY_MS = 60_000;
 
-/** By any call of the process. */
-let warnedAt = -Infinity;
+/** Shared by all calls of the process. */
+const warnOfOutage = rareWarning();
+
+/** Returns a function that warns at most once a minute. */
+export function rareWarning(): (message: string) => void {
+  let warnedAt = -Infinity;
+  return (message) => {
+    if (monotonic() - warnedAt < WARN_EVERY_MS) return;
+    warnedAt = monotonic();
+    process.emitWarning(message, "SidelockWarning");
+  };
+}
 
 export function isOutage(error: LockError): boolean {
   if (error.code === "sidecar-unreachable") return error.retryable; // not if a proxy refuses the request
@@ -42,10 +52,7 @@ export class Outage {
     if (now - this.#failedAt > OVER_AFTER_MS) this.#began = now;
     this.#failedAt = now;
     const lasted = now - this.#began;
-    if (lasted >= WARN_AFTER_MS && now - warnedAt >= WARN_EVERY_MS) {
-      warnedAt = now;
-      process.emitWarning(`waiting for an outage to end: ${error.message}`, "SidelockWarning");
-    }
+    if (lasted >= WARN_AFTER_MS) warnOfOutage(`waiting for an outage to end: ${error.message}`);
     return Math.min(Math.min(PAUSE_MIN_MS + lasted / 2, PAUSE_MAX_MS) * (1 - Math.random() / 2), waitLeftMs);
   }
 }

@@ -2,8 +2,9 @@
 import { connect, type NetConnectOpts, type Socket } from "node:net";
 import { type Answer, AnswerReader } from "./answer.js";
 import { clearTimeout, setTimeout } from "./clock.js";
+import type { TlsConnector } from "./tls.js";
 
-/** Busy connections have no limit, because each waiting claim occupies one. */
+/** waiters.ts limits the busy connections. */
 const IDLE_MAX = 64;
 /** A pool closes its connections if nobody has used it for so long, or at most twice that. */
 const UNUSED_MS = 10_000;
@@ -12,9 +13,11 @@ const UNUSED_MS = 10_000;
 export class Broken extends Error {
   /** Whether a kept connection gave no sign of life, so that a new one may work. */
   readonly wasStale: boolean;
+  override readonly cause: Error;
 
-  constructor(message: string, wasStale: boolean) {
-    super(message);
+  constructor(cause: Error, wasStale: boolean) {
+    super(cause.message);
+    this.cause = cause;
     this.wasStale = wasStale;
   }
 }
@@ -31,19 +34,25 @@ export class Connection {
   #exchange: Exchange | undefined;
   #wasUsed = false;
 
-  constructor(address: NetConnectOpts) {
-    this.#socket = connect({ ...address, noDelay: true, keepAlive: true, keepAliveInitialDelay: 1000 })
+  constructor(address: NetConnectOpts, tls: TlsConnector | undefined) {
+    this.#socket = (tls?.connect(address) ?? connect(address))
+      .setNoDelay()
+      .setKeepAlive(true, 1000)
       .on("data", (bytes) => this.#read(bytes))
       .on("end", () => this.#end())
-      .on("error", (error) => this.#break(error.message))
-      .on("close", () => this.#break("the connection was closed"));
+      .on("error", (error) => {
+        const refusal = tls?.refusal(error, this.#socket);
+        if (refusal) this.close(refusal);
+        else this.#break(error);
+      })
+      .on("close", () => this.#break());
   }
 
   get isOpen(): boolean {
     return !this.#socket.destroyed;
   }
 
-  /** Rejects with Broken, or with the reason of `close`. */
+  /** Rejects with Broken, with a LockError about TLS, or with the reason of `close`. */
   send(request: string): Promise<Answer> {
     return new Promise((resolve, reject) => {
       this.#exchange = { reader: new AnswerReader(), resolve, reject };
@@ -63,14 +72,14 @@ export class Connection {
       const answer = this.#exchange.reader.push(bytes);
       if (answer) this.#finish(answer);
     } catch (error) {
-      this.#break((error as Error).message);
+      this.#break(error as Error);
     }
   }
 
   #end(): void {
     const answer = this.#exchange?.reader.end();
     if (answer) this.#finish(answer);
-    else this.#break("the connection was closed");
+    else this.#break();
   }
 
   #finish(answer: Answer): void {
@@ -81,7 +90,7 @@ export class Connection {
     else this.close();
   }
 
-  #break(cause: string): void {
+  #break(cause = new Error("the connection was closed")): void {
     this.close(this.#exchange && new Broken(cause, this.#wasUsed && !this.#exchange.reader.hasBegun));
   }
 }
@@ -90,18 +99,20 @@ export class Connection {
 export class Pool {
   /** Of new connections. */
   address: NetConnectOpts;
+  readonly #tls: TlsConnector | undefined;
   readonly #idle: Connection[] = [];
   #wasUsed = false;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(address: NetConnectOpts) {
+  constructor(address: NetConnectOpts, tls?: TlsConnector) {
     this.address = address;
+    this.#tls = tls;
   }
 
   /** The connection that was used last, or a new one. */
   take(): Connection {
     for (let kept; (kept = this.#idle.pop()); ) if (kept.isOpen) return kept;
-    return new Connection(this.address);
+    return new Connection(this.address, this.#tls);
   }
 
   giveBack(connection: Connection): void {

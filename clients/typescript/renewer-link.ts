@@ -112,8 +112,8 @@ export class RenewerLink implements ThreadUser {
 
   #renewInThread(worker: Worker): void {
     const { port1, port2 } = new MessageChannel();
-    const { url, tokenFile } = this.#sidecar;
-    worker.postMessage({ url, tokenFile, port: port2 } satisfies Attachment, [port2]);
+    const { url, credentials } = this.#sidecar;
+    worker.postMessage({ url, credentials, port: port2 } satisfies Attachment, [port2]);
     this.#port = port1.on("message", (report) => this.#receive(report));
     for (const { command } of this.#openings.values()) this.send(command);
   }
@@ -123,7 +123,7 @@ export class RenewerLink implements ThreadUser {
     this.catchUp();
     this.#port?.close();
     this.#port = this.#clientId = undefined;
-    const ownSidecar = new Sidecar(this.#sidecar.url, this.#sidecar.tokenFile); // `stayWith` must not affect the app's requests
+    const ownSidecar = new Sidecar(this.#sidecar.url, this.#sidecar.credentials); // `stayWith` must not affect the app's requests
     const renewer: Renewer = new Renewer(ownSidecar, false, (report) => this.#inLoop === renewer && this.#receive(report));
     this.#inLoop = renewer;
     this.send({ kind: "scan", words: this.table.words });

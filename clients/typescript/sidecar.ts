@@ -3,8 +3,10 @@ import { readFileSync } from "node:fs";
 import * as http from "node:http";
 import type { Answer } from "./answer.js";
 import { clearImmediate, clearTimeout, monotonic, setImmediate, setTimeout, sleep } from "./clock.js";
-import { errorOf, isRetryable, LockError, NoAnswer } from "./errors.js";
+import { errorOf, failedConnection, isRetryable, LockError, NoAnswer } from "./errors.js";
+import { isOutOfFiles } from "./file-limit.js";
 import { Broken, Pool } from "./pool.js";
+import { TlsConnector } from "./tls.js";
 
 /** Until an answer begins; the sidecar holds none back for longer than 3 s. */
 export const ANSWER_MAX_MS = 5_000;
@@ -31,28 +33,40 @@ interface Call {
   signal?: AbortSignal;
 }
 
+/** How to authenticate to a sidecar, and how to verify it. `tokenFile` takes precedence over `apiToken`. */
+export interface Credentials {
+  tokenFile?: string;
+  apiToken?: string;
+  caFile?: string;
+}
+
 /** Requests to one sidecar. Its methods reject with LockError. */
 export class Sidecar {
   readonly url: string;
-  readonly tokenFile: string | undefined;
+  readonly credentials: Credentials;
   readonly #host: string;
   readonly #place: { host: string; port: number } | { socketPath: string };
   readonly #pool: Pool;
+  readonly #tls: TlsConnector | undefined;
+  /** From the token file. */
+  #lastToken: string | undefined;
 
-  constructor(url: string, tokenFile: string | undefined) {
+  constructor(url: string, credentials: Credentials) {
     this.url = url;
-    this.tokenFile = tokenFile;
-    if (/^http:\/\/./.test(url) && URL.canParse(url)) {
-      const { host, hostname, port } = new URL(url);
+    this.credentials = credentials;
+    if (/^https?:\/\/./.test(url) && URL.canParse(url)) {
+      const { protocol, host, hostname, port } = new URL(url);
+      const name = hostname.replace(/^\[|\]$/g, "");
+      if (protocol === "https:") this.#tls = new TlsConnector(url, name, credentials.caFile);
       this.#host = host;
-      this.#place = { host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || 80) };
-      this.#pool = new Pool(this.#place);
+      this.#place = { host: name, port: Number(port || (this.#tls ? 443 : 80)) };
+      this.#pool = new Pool(this.#place, this.#tls);
     } else if (/^unix:./.test(url)) {
       this.#host = "localhost";
       this.#place = { socketPath: url.slice("unix:".length) };
       this.#pool = new Pool({ path: this.#place.socketPath });
     } else {
-      throw new LockError("invalid-request", `the sidecar's address must be http://HOST:PORT or unix:PATH, not '${url}'`);
+      throw new LockError("invalid-request", `the sidecar's address must be http://HOST:PORT, https://HOST[:PORT] or unix:PATH, not '${url}'`);
     }
   }
 
@@ -82,8 +96,9 @@ export class Sidecar {
   openStream(path: string, call: Call = {}): Promise<http.IncomingMessage> {
     return new Promise((resolve, reject) => {
       call.signal?.throwIfAborted();
-      const headers = { host: this.#host, accept: "text/event-stream", ...call.headers, ...this.#authorization() };
-      const request = http.get({ ...this.#place, path, headers, agent: false });
+      const headers = { host: this.#host, accept: "text/event-stream", ...call.headers, ...this.#commonHeaders() };
+      const secure = "port" in this.#place ? this.#tls?.connect(this.#place) : undefined;
+      const request = http.get({ ...this.#place, path, headers, ...(secure ? { createConnection: () => secure } : { agent: false }) });
       let hasBegun = false;
       const fail = (error: unknown) => {
         if (hasBegun) return; // the stream's reader handles its end
@@ -95,7 +110,7 @@ export class Sidecar {
         const isStalled = reason instanceof NoAnswer && request.socket?.connecting === false;
         fail(isStalled ? new NoAnswer(this.url, NO_STREAM, true, NO_PROXY) : reason);
       });
-      const broke = (error: Error) => fail(new NoAnswer(this.url, error.message));
+      const broke = (error: Error) => fail((secure && this.#tls?.refusal(error, secure)) ?? failedConnection(this.url, error));
       request.on("error", broke).on("response", (answer) => {
         answer.setEncoding("utf8").on("error", broke);
         if (answer.statusCode === 200) {
@@ -128,7 +143,7 @@ export class Sidecar {
         return await connection.send(request);
       } catch (error) {
         if (!(error instanceof Broken)) throw error;
-        if (!error.wasStale) throw new NoAnswer(this.url, error.message);
+        if (!error.wasStale) throw failedConnection(this.url, error.cause);
       } finally {
         stopWatching();
         this.#pool.giveBack(connection);
@@ -153,20 +168,32 @@ export class Sidecar {
 
   #encode(method: string, path: string, { body, headers }: Call): string {
     const head = `${method} ${path} HTTP/1.1\r\nhost: ${this.#host}\r\naccept: application/json\r\n`;
-    const stated = headerLines(headers) + headerLines(this.#authorization());
+    const stated = headerLines(headers) + headerLines(this.#commonHeaders());
     if (body === undefined) return `${head}${stated}\r\n`;
     const content = JSON.stringify(body);
     return `${head}${stated}content-type: application/json\r\ncontent-length: ${Buffer.byteLength(content)}\r\n\r\n${content}`;
   }
 
-  #authorization(): Headers | undefined {
-    if (!this.tokenFile) return undefined;
+  #commonHeaders(): Headers {
+    // A TLS tunnel adds no header, and the sidecar would take a stream that it cuts for the death of this process.
+    const headers: Headers = this.#tls ? { "x-forwarded-proto": "https" } : {};
+    const { tokenFile, apiToken } = this.credentials;
+    const token = (tokenFile ? this.#readToken(tokenFile) : apiToken)?.trim();
+    if (!token) return headers;
+    if (/[^ -~\xa0-\xff]/.test(token)) {
+      throw new LockError("unauthorized", "the API token contains a control character, or another one that HTTP does not allow");
+    }
+    return { ...headers, authorization: `Bearer ${token}` };
+  }
+
+  /** Returns the last token if the process is out of files, because a renewal needs no other file. */
+  #readToken(file: string): string {
     try {
-      const authorization = `Bearer ${readFileSync(this.tokenFile, "utf8").trim()}`;
-      http.validateHeaderValue("authorization", authorization);
-      return { authorization };
+      return (this.#lastToken = readFileSync(file, "utf8"));
     } catch (error) {
-      throw new LockError("unauthorized", `cannot read the token file: ${error}`);
+      if (!isOutOfFiles(error)) throw new LockError("unauthorized", `cannot read the token file: ${error}`);
+      if (this.#lastToken === undefined) throw failedConnection(this.url, error as Error);
+      return this.#lastToken;
     }
   }
 }

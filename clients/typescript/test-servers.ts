@@ -12,6 +12,8 @@ export interface TestedClaim {
 export interface RunningTest {
   /** `SIDELOCK_URL`. */
   variableAtStart: string | undefined;
+  /** False if `useTestServer` has started the server, for one test. */
+  isForSuite: boolean;
   claims: TestedClaim[];
   /** Each makes a waiting call fail. */
   waits: Set<() => void>;

@@ -2,7 +2,7 @@
 import { Acquisition } from "./acquisition.js";
 import { Block } from "./blocks.js";
 import type { Claim } from "./claim.js";
-import { LockError } from "./errors.js";
+import { forbidRetry, LockError } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import { Lock } from "./lock.js";
 import type { LockOptions } from "./options.js";
@@ -33,6 +33,7 @@ export function runLocked<T>(request: BlockRequest, work: (lock: Lock) => T | Pr
       const held = (lock = new Lock(keeper, claim));
       return await held.guard(block, () => block.run({ keeper, claim, lockSet }, async () => refuseGenerator(await work(held))));
     } catch (error) {
+      if (lock) forbidRetry(error);
       wasRefused = error instanceof LockError && error.code !== "claim-lost" && error.problem.status === 409;
       throw error;
     } finally {
@@ -44,7 +45,7 @@ export function runLocked<T>(request: BlockRequest, work: (lock: Lock) => T | Pr
 function obtain(block: Block, request: BlockRequest): Promise<Claim> {
   const { keeper, fields, options, lockSet } = request;
   if (lockSet && block.isInContextOf(keeper, lockSet)) return reenterOrWait(block, request, lockSet);
-  return new Acquisition(keeper, fields, options).run();
+  return new Acquisition(keeper, fields, options, block.nesting).run();
 }
 
 /** A call that nobody awaits waits like a stranger. If the outer block awaits it later, it leaves the queue and re-enters. */
@@ -55,7 +56,8 @@ async function reenterOrWait(block: Block, { keeper, fields, options }: BlockReq
     const shared = await block.reenter(keeper, lockSet, options);
     if (shared) return shared;
     try {
-      return await withLinkedAbort(nested, options.signal, (signal) => new Acquisition(keeper, fields, { ...options, signal }).run());
+      const acquire = (signal: AbortSignal) => new Acquisition(keeper, fields, { ...options, signal }, block.nesting).run();
+      return await withLinkedAbort(nested, options.signal, acquire);
     } catch (error) {
       if (nested.signal.aborted && !options.signal?.aborted) continue;
       const isOwnLock = error instanceof LockError && ["lock-held", "wait-timeout"].includes(error.code);

@@ -2,7 +2,7 @@
 import { BroadcastChannel, type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { monotonic } from "./clock.js";
 import { type Command, Renewer } from "./renewer.js";
-import { Sidecar } from "./sidecar.js";
+import { type Credentials, Sidecar } from "./sidecar.js";
 
 export interface Start {
   /** Whether this copy of the package has had no thread before. */
@@ -15,7 +15,7 @@ export type Notice = { kind: "started" } | { kind: "new copy" } | { kind: "failu
 /** Asks for a renewer that talks through `port`, and ends when that closes. */
 export interface Attachment {
   url: string;
-  tokenFile: string | undefined;
+  credentials: Credentials;
   port: MessagePort;
 }
 
@@ -25,10 +25,10 @@ export interface Envelope {
   sentAt: number;
 }
 
-function attach({ url, tokenFile, port }: Attachment): void {
+function attach({ url, credentials, port }: Attachment): void {
   // The clocks of two threads may have different origins. A message takes time, so this is a lower bound: early is safe.
   let appClockAhead = -Infinity;
-  const renewer = new Renewer(new Sidecar(url, tokenFile), true, (report) => {
+  const renewer = new Renewer(new Sidecar(url, credentials), true, (report) => {
     port.postMessage(report.kind === "extended" ? { ...report, asked: report.asked + appClockAhead } : report);
   });
   port.on("message", ({ command, sentAt }: Envelope) => {

@@ -1,7 +1,7 @@
 // The test kit, by itself and in Jest, Vitest and node:test. Starts its servers from SIDELOCK_BIN.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
@@ -59,6 +59,30 @@ test("Jest, Vitest and node:test take turns at one server", async () => {
     inNode(),
   ]).finally(() => delete process.env.SIDELOCK_TEST_URL);
   for (const output of outputs) assert.match(output, /"numPassedTests":5,|# pass 5\n/);
+});
+
+test("tests share the server of an app that starts once", async () => {
+  const file = `const { Client } = require("sidelock"), { TestServer, useTestServer } = require("sidelock/testing");
+    const [app, suite, server] = [new Client(), new TestServer(), useTestServer({ beforeEach, afterEach })];
+    let lead;
+    beforeAll(async () => { await suite.start(); lead = await app.election("leader").campaign("me"); });
+    afterAll(() => suite.stop());
+    test.each([1, 2])("%d", async () => {
+      expect(await app.verify("leader", lead.token)).toBe(true);
+      lead.check();
+      await server.hold("a");
+      expect(await app.tryLock("a")).toBe(null);
+      await server.beginOutage();
+    });`;
+  assert.match(await jest([file], "--json", "--testTimeout=60000"), /"numPassedTests":2,/);
+});
+
+test("the example fails a test without its check", async (t) => {
+  const folder = mkdtempSync(`${ENVIRONMENT}/kit-`);
+  t.after(() => rmSync(folder, { recursive: true }));
+  cpSync(`${ENVIRONMENT}/node_modules/sidelock/examples/testing`, folder, { recursive: true });
+  writeFileSync(`${folder}/shop.ts`, readFileSync(`${folder}/shop.ts`, "utf8").replace("lock.check();", ""));
+  await assert.rejects(node("--import=tsx", "--test-reporter=tap", `${folder}/shop.test.ts`), { stdout: /not ok 3 - lost.*# pass 2\n/s });
 });
 
 test("a client of any copy of the package needs exactly one server", async () => {

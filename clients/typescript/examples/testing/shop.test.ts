@@ -5,16 +5,24 @@ import { checkout } from "./shop.js";
 
 const server = useTestServer({ beforeEach, afterEach });
 
+async function order(prepare = async () => {}) {
+  let charges = 0;
+  const result = await checkout("42", prepare, async () => {
+    charges += 1;
+  });
+  return { result, charges };
+}
+
 test("free", async () => {
-  assert.equal(await checkout("42", async () => {}), "shipped");
+  assert.deepEqual(await order(), { result: "shipped", charges: 1 });
   await server.assertNothingHeld();
 });
 
 test("busy", async () => {
   await server.hold("orders/42");
-  assert.equal(await checkout("42", async () => {}), "busy");
+  assert.deepEqual(await order(), { result: "busy", charges: 0 });
 });
 
 test("lost", async () => {
-  assert.equal(await checkout("42", () => server.lose("orders/42")), "lost");
+  assert.deepEqual(await order(() => server.lose("orders/42")), { result: "lost", charges: 0 });
 });

@@ -2,11 +2,12 @@ import { Client, LockError } from "sidelock";
 
 const client = new Client();
 
-export async function checkout(order: string, charge: () => Promise<void>): Promise<string> {
+export async function checkout(order: string, prepare: () => Promise<void>, charge: () => Promise<void>): Promise<string> {
   try {
     return await client.withLock(`orders/${order}`, {}, async (lock) => {
+      await prepare();
+      lock.check(); // just before the step that cannot be undone
       await charge();
-      lock.check();
       return "shipped";
     });
   } catch (error) {

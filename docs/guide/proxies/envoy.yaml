@@ -22,6 +22,9 @@ static_resources:
                       routes:
                         - match: {prefix: /v1/claims/}
                           route: {cluster: sidecar, host_rewrite_literal: "127.0.0.1:5625"}
+                        # Without "timeout: 0s", Envoy cuts the event streams of the client packages every 15 s.
+                        - match: {safe_regex: {regex: "/v1/(clients/.+|mode|locks/[^/]+(/events|/verify)?)"}}
+                          route: {cluster: sidecar, timeout: 0s, host_rewrite_literal: "127.0.0.1:5625"}
                 http_filters:
                   - name: router
                     typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}

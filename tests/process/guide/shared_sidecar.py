@@ -8,12 +8,18 @@ from pathlib import Path
 
 import pages
 from copies import Copy, Wrong, living, same, starting
-from proxies import Proxy, envoy, haproxy, nginx
+from proxies import PROXIES, Proxy, envoy, haproxy, write_certificates
 from pykit import WAIT_SECONDS, DevServer, clean_environment, expect, lock_path, wait_for
 from pykit.production import Credentials, ProductionCluster
 
 JOBS = 5  # HAProxy resets most of its connections to the sidecar, but not all
 LEASE_MS = 5_000  # of a claim that is bound to a stream
+BLOCKED = {
+    "GET": ["/v1/claims", "/v1/claims?lock=a", "/v1/locks", "/v1/locks/a%2Fb/history", "/v1/locks/a%2Fb/why", "/v1/status", "/metrics"],
+    "POST": [
+        "/v1/claims", "/v1/drain", "/v1/locks/a%2Fb/break", "/v1/locks/a%2Fb/break?/verify", "/v1/locks/..%2Fclaims%2Fa/break",
+    ],
+}
 
 
 def shared_sidecar(stack, binary, directory):
@@ -52,7 +58,8 @@ class Site(contextlib.ExitStack):
         self.sidecar = start_sidecar(self, binary, self.directory)
         self.sidecar.wait_until_ready()
         wait_for("a session", lambda: self.directly("GET", "/v1/mode")[1].get("mode") == "normal")
-        self.proxy = self.enter_context(Proxy(configure, binary, f"{self.directory}/proxy", self.sidecar.http))
+        self.proxy = self.enter_context(Proxy(configure, write_certificates(binary, f"{self.directory}/proxy"), self.sidecar.http))
+        self.for_curl = self.proxy.set_up_curl()
 
     def directly(self, method, path, body=None):
         return self.sidecar.call(method, path, body, self.authorization)
@@ -61,14 +68,31 @@ class Site(contextlib.ExitStack):
         return expect(200, self.directly("GET", f"{lock_path(lock)}?consistency=linearizable"))["holders"]
 
     def script(self, name, text):
-        env = clean_environment(API_TOKEN=self.token, **self.proxy.for_curl)
+        env = clean_environment(API_TOKEN=self.token, **self.for_curl)
         copy = Copy(name, ["bash", "-euc", text], self.directory, env, has_input=True)
         self.callback(copy.kill)
         return copy
 
-    def status_of(self, path):
-        curl = f'curl -sS -o /dev/null -w "%{{http_code}}" -H "authorization: Bearer $API_TOKEN" "$LOCKS_URL{path}"'
-        return self.script("status", curl).finish()
+
+def only_routes_of_packages_pass(configure, binary, directory):
+    with Site(directory) as site:
+        site.start(binary, shared_sidecar, configure)
+        call = functools.partial(site.proxy.call, headers=site.authorization)
+        for number, path in enumerate(["/v1/clients/k/events", "/v1/locks/a%2Fb/events"]):
+            site.script(f"stream-{number}", f'curl -sSN -H "authorization: Bearer $API_TOKEN" "$LOCKS_URL{path}"').line("^(:|event:)")
+        # The name of the second lock ends like a route that is blocked.
+        for claim, lock in {"first": "a/b", "second": "a/break"}.items():
+            token = expect(201, call("PUT", f"/v1/claims/{claim}?client=k", {"lock": lock}))["token"]
+            same(f"the state of {lock}", expect(200, call("GET", f"{lock_path(lock)}?consistency=linearizable"))["state"], "held")
+            expect(200, call("POST", f"{lock_path(lock)}/verify", {"token": token}))
+        expect(200, call("POST", "/v1/clients/k/renew", {"claims": ["first", "second"]}))
+        expect(200, call("GET", "/v1/mode"))
+        same("a read without the API token", site.proxy.status_of("GET", "/v1/locks/a%2Fb"), 401)
+        # Without a sidecar, a request that the proxy forwards gets 502 or 503.
+        site.sidecar.kill()
+        for method, paths in BLOCKED.items():
+            for path in paths:
+                same(f"{method} {path}", site.proxy.status_of(method, path, headers=site.authorization), 404)
 
 
 def recipe_keeps_its_lock(start_sidecar, configure, binary, directory):
@@ -77,7 +101,6 @@ def recipe_keeps_its_lock(start_sidecar, configure, binary, directory):
     recipes = {f"deploy/{job}": recipe.replace("deploy/prod", f"deploy/{job}") for job in range(JOBS)}
     with Site(directory) as site:
         site.start(binary, start_sidecar, configure)
-        same("another route through the proxy", site.status_of("/v1/status"), ["404"])
         firsts = []
         for job, text in enumerate(recipes.values()):
             # One by one: a proxy may give the connection of one caller to the next, instead of closing it.
@@ -130,11 +153,11 @@ def cut_stream_keeps_its_lock(cut, configure, binary, directory):
         same("the first claim", site.directly("GET", "/v1/claims/bound")[1]["state"], "expired")
 
 
-PROXIES = (haproxy, nginx, envoy)
 # The longest checks come first.
 CHECKS = {
     "envoy cuts a bound stream": functools.partial(cut_stream_keeps_its_lock, await_timeout, envoy),
     "the recipe behind haproxy, with sidelock dev": functools.partial(recipe_keeps_its_lock, dev_server, haproxy),
     **{f"the recipe behind {it.__name__}": functools.partial(recipe_keeps_its_lock, shared_sidecar, it) for it in PROXIES},
     **{f"{it.__name__} stops under a bound stream": functools.partial(cut_stream_keeps_its_lock, stop_proxy, it) for it in PROXIES},
+    **{f"the routes of {it.__name__}": functools.partial(only_routes_of_packages_pass, it) for it in PROXIES},
 }

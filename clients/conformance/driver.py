@@ -33,6 +33,9 @@ says more. An error is {"code": "lock-held", "retryable": true, "detail": "..."}
     stop       starts a `release` or `resign` (`by`) outside the work; `stopped` waits for that call, and answers for it
     progress   {"told": true, "safe": false, "ended": false}: whether the work has its signal, passes `check`, and has ended
     worked     waits for the form: {"reason": "broken", "code": "claim-lost"}: the signal's reason, and the form's error if any
+    finished   waits for a block whose work was told to end by a `stop` with `by` "finish", and answers for that block
+    tasks      starts `count` threads or tasks. Each runs a block for `lock`, with `wait_ms`, `ttl_ms` and `fields`, and works for `ms`.
+    tally      {"worked": 5, "succeeded": 4, "errors": ["..."]}: how often their work has run, and how their blocks have ended
 
 Steps with a `way` (ways.json) are about giving up. A way is named CALL.MEANS: what the app has called, and how it gives up.
 
@@ -52,9 +55,16 @@ import shlex
 import subprocess
 import sys
 import threading
-from typing import Any
+import time
+from typing import IO, Any
 
 STEP_MAX = 30  # seconds
+
+
+def _copy_log(pipe: IO[str], log: list[str]) -> None:
+    for line in pipe:
+        log.append(line)
+        sys.stderr.write(line)
 
 
 class Driver:
@@ -63,15 +73,18 @@ class Driver:
         self.tokens: dict[str, int] = {}  # the last one of each lock object
         self.deadline = 0.0  # of the step `note-deadline`, in time of `time.monotonic()`
         self.late_ms: list[float] = []
-        self.log: list[str] = []  # the lines of stderr
-        pipe = subprocess.PIPE
-        self.process = subprocess.Popen(shlex.split(command), stdin=pipe, stdout=pipe, stderr=pipe, text=True)
-        threading.Thread(target=self._copy_log, daemon=True).start()
+        self._start([], {})
 
-    def _copy_log(self) -> None:
-        for line in self.process.stderr or ():
-            self.log.append(line)
-            sys.stderr.write(line)
+    def _start(self, launcher: list[str], variables: dict[str, str]) -> None:
+        self.log: list[str] = []  # the lines of stderr
+        command, pipe = [*launcher, *shlex.split(self.command)], subprocess.PIPE
+        self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True, env=os.environ | variables)
+        threading.Thread(target=_copy_log, args=[self.process.stderr, self.log], daemon=True).start()
+
+    def restart(self, variables: dict[str, str], open_files: int | None) -> None:
+        """`open_files` is also the hard limit, because Go, Java and Node raise the soft one."""
+        self.kill()
+        self._start(["prlimit", f"--nofile={open_files}"] if open_files else [], variables)
 
     def send(self, step: dict[str, Any]) -> None:
         print(json.dumps(step), file=self.process.stdin, flush=True)
@@ -85,6 +98,17 @@ class Driver:
     def ask(self, step: dict[str, Any]) -> dict[str, Any]:
         self.send(step)
         return self.answer()
+
+    def await_tasks(self, count: int) -> dict[str, Any]:
+        """The tally when `count` tasks have ended, or when none has for twice STEP_MAX."""
+        before, changed = 0, time.monotonic()
+        while True:
+            tally = self.ask({"do": "tally", "as": ""})
+            if (ended := tally["succeeded"] + len(tally["errors"])) > before:
+                before, changed = ended, time.monotonic()
+            if ended == count or time.monotonic() - changed > 2 * STEP_MAX:
+                return tally
+            time.sleep(0.1)
 
     def threads(self) -> int:
         return len(os.listdir(f"/proc/{self.process.pid}/task"))

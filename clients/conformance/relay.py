@@ -1,5 +1,5 @@
-"""A TCP relay in front of a sidecar. It counts connections, records releases and refusals, adds events, drops grants, and can move
-to another sidecar."""
+"""A TCP relay in front of a sidecar. It counts connections and claims, records releases and refusals, adds events, drops grants,
+and can move to another sidecar."""
 
 import collections
 import contextlib
@@ -37,6 +37,7 @@ class Relay:
         self._requests: list[bytearray] = []  # of each connection
         self._stream: socket.socket | None = None  # the newest one of a client
         self.last_claim_id = ""
+        self.attempts: collections.Counter[str] = collections.Counter()  # the requests for each lock
         self.refusals: dict[str, list[str]] = collections.defaultdict(list)  # the codes, by lock
         self.drops_grants = False
         self.dropped_grants: set[str] = set()  # the locks
@@ -80,6 +81,7 @@ class Relay:
         def on_request(data: bytes) -> bytes:
             nonlocal lock
             lock = found[1].decode() if (found := LOCK.search(data)) else ""
+            self.attempts[lock] += 1
             if requests and self._target is not target and not self.not_found:
                 raise ConnectionAbortedError
             requests.extend(data)

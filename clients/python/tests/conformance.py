@@ -19,6 +19,7 @@ ASYNC = sys.argv[1:] == ["async"]
 Client = sidelock.AsyncClient if ASYNC else sidelock.Client
 locks, begun, losses, gates, elections, observers, many = {}, {}, {}, {}, {}, {}, []
 works, kept = {}, {}
+tasks, worked = [], []
 TIMEOUT = 0.05  # seconds until the app gives up
 
 
@@ -176,6 +177,7 @@ class Work:
         self.options = {"on_loss": self.on_loss, **options_of(step)} | ({"wait": sidelock.FOREVER} if "way" in step else {})
         self.request = client(step).lock(step["lock"], **self.options)
         self.running, self.signal, self.has_ended = concurrent.futures.Future(), concurrent.futures.Future(), False
+        self.finishes = concurrent.futures.Future()
         self.task = asyncio.create_task(self.in_task()) if ASYNC else in_own_thread(self.in_thread)
 
     def on_loss(self, lost):
@@ -189,7 +191,7 @@ class Work:
     def in_thread(self):
         def body(held):
             self.running.set_result(held)
-            self.signal.result()
+            concurrent.futures.wait([self.signal, self.finishes], return_when=concurrent.futures.FIRST_COMPLETED)
             time.sleep(self.wind_down)
             self.has_ended = True
 
@@ -212,18 +214,20 @@ class Work:
                 self.has_ended = True
 
         async def decorated():
-            await body(sidelock.current_lock(), asyncio.Future())
+            await body(sidelock.current_lock(), asyncio.wrap_future(self.finishes))
 
         if self.form == "decorator":
             await self.request(decorated)()
         elif self.form in ("block", "lead"):
             async with self.request if self.form == "block" else await self.take() as held:
-                await body(held, asyncio.Future())  # only a cancellation ends this
+                await body(held, asyncio.wrap_future(self.finishes))  # the signal is a cancellation
         else:
             await body(held := await self.take(), asyncio.wrap_future(self.signal))
             await held.release()
 
     def stop(self, by):
+        if by == "finish":
+            return self.finishes.set_result(None)
         call = self.election.resign if by == "resign" else self.running.result().release
         self.stopping = asyncio.create_task(call()) if ASYNC else in_own_thread(call)
 
@@ -374,6 +378,27 @@ class KeptLocks:
         return sum(taken.result().lost is not None for taken in self.taken.values())
 
 
+def start_tasks(step: dict) -> None:
+    shared, options = client(step), options_of(step) | {"wait": step["wait_ms"] / 1000}
+
+    def in_thread() -> None:
+        with shared.lock(step["lock"], **options) as held:
+            time.sleep(step["ms"] / 1000)
+            worked.append(held.token)
+
+    async def in_task() -> None:
+        async with shared.lock(step["lock"], **options) as held:
+            await asyncio.sleep(step["ms"] / 1000)
+            worked.append(held.token)
+
+    tasks.extend(asyncio.create_task(in_task()) if ASYNC else submit(in_thread) for _ in range(step["count"]))
+
+
+def tally() -> dict:
+    outcomes = [task.exception() for task in tasks if task.done()]
+    return {"worked": len(worked), "succeeded": outcomes.count(None), "errors": [repr(error) for error in outcomes if error]}
+
+
 def submit(function):
     """The pool of `to_thread` is too small for all work, and could give a release to the holder's thread."""
     return concurrent.futures.ThreadPoolExecutor(1).submit(function)
@@ -416,6 +441,12 @@ async def play(step):
             return works[name].progress()
         case "worked":
             return await works[name].outcome()
+        case "finished":
+            await works[name].task
+        case "tasks":
+            start_tasks(step)
+        case "tally":
+            return tally()
         case "many":
             many.extend([await done(client(step).lock(f"{step['lock']}/{n}").acquire) for n in range(step["count"])])
         case "release-many":

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::pin::{pin, Pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{mpsc, Arc, Barrier, Weak};
+use std::sync::{mpsc, Arc, Barrier, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
@@ -30,6 +30,27 @@ struct Driver {
     observers: HashMap<String, Observer>,
     works: HashMap<String, Work>,
     given_up: HashMap<String, GivenUp>,
+    tally: Arc<Mutex<Tally>>,
+}
+
+/// What has become of the blocks of the step `tasks`.
+#[derive(Default)]
+struct Tally {
+    worked: u64,
+    succeeded: u64,
+    errors: Vec<String>,
+}
+
+async fn run_task(client: Client, request: Request, work: Duration, tally: Arc<Mutex<Tally>>) {
+    let counter = tally.clone();
+    let block = client.with_lock(request, move |_| async move {
+        tokio::time::sleep(work).await;
+        counter.lock().expect("no panic").worked += 1;
+    });
+    match block.await {
+        Ok(()) => tally.lock().expect("no panic").succeeded += 1,
+        Err(error) => tally.lock().expect("no panic").errors.push(error.to_string()),
+    }
 }
 
 struct Nest {
@@ -65,13 +86,14 @@ async fn nest(
         go_on.acquire().await.expect("open").forget();
         child
     });
-    outer.await?.await.expect("no panic")
+    outer.await?.await.expect("no panic").map_err(LockError::after_work)
 }
 
 /// Waits for its signal, and then takes a while to end.
 struct Work {
     election: Arc<Election>,
     lock: Arc<Lock>,
+    finishes: Arc<Semaphore>,
     has_ended: Arc<AtomicBool>,
     form: JoinHandle<Result<(), LockError>>,
     stopping: Option<JoinHandle<Result<(), LockError>>>,
@@ -90,12 +112,16 @@ impl Work {
     async fn start(client: Client, step: Value) -> Result<Self, LockError> {
         let election = Arc::new(client.election(step["lock"].as_str().unwrap_or_default()));
         let (has_ended, (running, lock)) = (Arc::new(AtomicBool::new(false)), oneshot::channel());
-        let (end, candidate) = (EndOnDrop(has_ended.clone()), election.clone());
+        let finishes = Arc::new(Semaphore::new(0));
+        let (end, candidate, finish) = (EndOnDrop(has_ended.clone()), election.clone(), finishes.clone());
         let wind_down = Duration::from_millis(step["wind_down_ms"].as_u64().unwrap_or_default());
         let body = move |lock: Arc<Lock>| async move {
             let _end = end;
             running.send(lock.clone()).expect("the driver waits");
-            lock.lost().await;
+            tokio::select! {
+                _ = lock.lost() => {}
+                _ = finish.acquire() => {}
+            }
             tokio::time::sleep(wind_down).await;
         };
         let form = tokio::spawn(async move {
@@ -108,12 +134,14 @@ impl Work {
             lock.try_release().await
         });
         let Ok(lock) = lock.await else { return Err(form.await.expect("no panic").expect_err("no work has run")) };
-        Ok(Self { election, lock, has_ended, form, stopping: None })
+        Ok(Self { election, lock, finishes, has_ended, form, stopping: None })
     }
 
     async fn play(&mut self, step: &Value) -> Result<Value, LockError> {
         let (election, lock) = (self.election.clone(), self.lock.clone());
         match step["do"].as_str() {
+            Some("stop") if step["by"] == "finish" => self.finishes.add_permits(1),
+            Some("finished") => (&mut self.form).await.expect("no panic")?,
             Some("stop") if step["by"] == "resign" => {
                 self.stopping = Some(tokio::spawn(async move { election.resign().await }));
             }
@@ -354,8 +382,18 @@ impl Driver {
                 return Ok(self.given_up.get_mut(name).expect("begun before").play(step).await);
             }
             Some("work") => drop(self.works.insert(name.to_owned(), Work::start(client, step.clone()).await?)),
-            Some("stop" | "stopped" | "progress" | "worked") => {
+            Some("stop" | "stopped" | "progress" | "worked" | "finished") => {
                 return self.works.get_mut(name).expect("working").play(step).await;
+            }
+            Some("tasks") => {
+                let work = Duration::from_millis(step["ms"].as_u64().unwrap_or_default());
+                for _ in 0..step["count"].as_u64().unwrap_or_default() {
+                    tokio::spawn(run_task(client.clone(), request(step), work, self.tally.clone()));
+                }
+            }
+            Some("tally") => {
+                let tally = self.tally.lock().expect("no panic");
+                return Ok(json!({"worked": tally.worked, "succeeded": tally.succeeded, "errors": tally.errors}));
             }
             Some("many") => {
                 for number in 0..step["count"].as_u64().unwrap_or_default() {

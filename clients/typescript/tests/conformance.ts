@@ -49,6 +49,7 @@ const TIMEOUT_MS = 50;
 const RETRY_MS = 50;
 const many: Lock[] = [];
 const kept: Lock[] = [];
+const tally = { worked: 0, succeeded: 0, errors: [] as string[] };
 const goOn = new EventEmitter();
 
 // As an SDK of OpenTelemetry does.
@@ -91,6 +92,14 @@ async function keep(from: Client, name: string, ttlMs: number): Promise<void> {
   renewAll().catch(() => {}); // `kept` reports the loss
 }
 
+function startTasks(step: Step): void {
+  const [shared, options] = [client(step), { waitMs: step.wait_ms, ...optionsOf(step) }];
+  const body = () => sleep(step.ms).then(() => tally.worked++);
+  for (let number = 0; number < step.count; number++) {
+    shared.withLock(step.lock, options, body).then(() => tally.succeeded++, (error) => tally.errors.push(String(error)));
+  }
+}
+
 function begin(step: Step, work: Promise<unknown>): void {
   begun.set(step.as, work);
   work.catch(() => {}); // `join` reports it
@@ -114,7 +123,7 @@ async function work(step: Step, running: (answer: unknown) => void): Promise<voi
   elections.set(step.as, election);
   const body = async (lock: Lock) => {
     running(hold(step, lock));
-    await once(lock.signal, "abort");
+    await Promise.race([once(lock.signal, "abort"), once(goOn, step.as)]);
     await sleep(step.wind_down_ms);
     endedWork.add(step.as);
   };
@@ -218,7 +227,8 @@ async function play(step: Step): Promise<unknown> {
       });
     case "stop":
       if (step.by === "give-up" || step.by === "finish") {
-        givenUp.get(step.as)![step.by].abort();
+        if (step.way) givenUp.get(step.as)![step.by].abort();
+        else goOn.emit(step.as);
         break;
       }
       stops.set(step.as, stop(step));
@@ -232,6 +242,14 @@ async function play(step: Step): Promise<unknown> {
       const code = await begun.get(step.as)!.then(() => null, (error: LockError) => error.code);
       return { reason: (locks.get(step.as)!.signal.reason as LockLost).reason, code };
     }
+    case "finished":
+      await begun.get(step.as)!;
+      break;
+    case "tasks":
+      startTasks(step);
+      break;
+    case "tally":
+      return tally;
     case "many":
       while (many.length < step.count) many.push(await client(step).lock(`${step.lock}/${many.length}`));
       break;

@@ -15,29 +15,28 @@ func nest(s step) (answer, error) {
 	goOn, entered, done := make(chan struct{}, 2), make(chan int64), make(chan func() (answer, error), 1)
 	paused[s.As], begun[s.As] = goOn, done
 	result, innerEnded := answer{"ok": true}, make(chan error, 1)
-	inner := func(ctx context.Context) {
+	inner := func(ctx context.Context) error {
 		request := s.request()
 		request.Lock = s.Inner
-		innerEnded <- s.client().WithLock(ctx, request, func(_ context.Context, lock *sidelock.Lock) error {
+		return s.client().WithLock(ctx, request, func(_ context.Context, lock *sidelock.Lock) error {
 			result["token"] = lock.Token
 			return nil
 		})
 	}
 	go func() {
-		wasEntered := false
+		hasChild := false
 		err := s.client().WithLock(context.Background(), s.request(), func(ctx context.Context, lock *sidelock.Lock) error {
-			wasEntered = true
 			entered <- lock.Token
 			<-goOn
-			if s.Parallel {
-				go inner(sidelock.WithoutLocks(context.WithoutCancel(ctx)))
-				<-goOn
-			} else {
-				inner(ctx)
+			if !s.Parallel {
+				return inner(ctx)
 			}
+			hasChild = true
+			go func() { innerEnded <- inner(sidelock.WithoutLocks(context.WithoutCancel(ctx))) }()
+			<-goOn
 			return nil
 		})
-		if wasEntered {
+		if hasChild {
 			err = cmp.Or(<-innerEnded, err)
 		}
 		done <- func() (answer, error) { return result, err }

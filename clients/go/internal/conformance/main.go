@@ -130,7 +130,7 @@ func play(s step) (answer, error) {
 		paused[s.As] <- struct{}{}
 	case "work":
 		return startWork(s)
-	case "stop", "stopped", "progress", "worked":
+	case "stop", "stopped", "progress", "worked", "finished":
 		return works[s.As].play(s)
 	case "many":
 		for number := range s.Count {
@@ -148,6 +148,10 @@ func play(s step) (answer, error) {
 				return nil, err
 			}
 		}
+	case "tasks":
+		tasks.start(s)
+	case "tally":
+		return tasks.read(), nil
 	case "keep":
 		return ok, keep(s)
 	case "kept":

@@ -91,6 +91,8 @@ func (w *work) play(s step) (answer, error) {
 			return answer{"gave_up": hasGivenUp(<-w.result)}, nil
 		}
 		return answer{"ok": true}, <-w.stopped
+	case "finished":
+		return answer{"ok": true}, <-w.result
 	case "progress":
 		return answer{"told": w.lock.Context().Err() != nil, "safe": w.lock.Check() == nil, "ended": w.hasEnded.Load()}, nil
 	}

@@ -21,6 +21,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicLong;
 
 /** Drives the client by steps: a line of JSON in, a line out (clients/conformance). */
 final class Conformance {
@@ -34,6 +35,8 @@ final class Conformance {
     private static final Map<String, CompletableFuture<Map<String, Object>>> LOSSES = new HashMap<>();
     private static final Map<String, Work> WORKS = new HashMap<>();
     private static final Map<String, Way> WAYS = new HashMap<>();
+    private static final List<Task> TASKS = new ArrayList<>();
+    private static final AtomicLong WORKED = new AtomicLong();
 
     /** A call on a thread of its own. */
     private record Task(Thread thread, CompletableFuture<Lock> result) {
@@ -57,6 +60,7 @@ final class Conformance {
         private final Map<String, Object> step;
         private final Election election;
         private final CompletableFuture<Lock> running = new CompletableFuture<>();
+        private final CompletableFuture<Void> finish = new CompletableFuture<>();
         private volatile boolean hasEnded;
         private Task form, stopping;
 
@@ -84,7 +88,7 @@ final class Conformance {
         private Lock body(Lock lock) throws InterruptedException {
             var signal = lock.lost();
             running.complete(lock);
-            signal.join();
+            CompletableFuture.anyOf(signal, finish).join();
             Thread.sleep((Long) step.get("wind_down_ms"));
             hasEnded = true;
             return lock;
@@ -92,7 +96,8 @@ final class Conformance {
 
         void stop(Object by) {
             stopping = Task.start(() -> {
-                if (by.equals("resign")) election.resign();
+                if (by.equals("finish")) finish.complete(null);
+                else if (by.equals("resign")) election.resign();
                 else running.join().release();
                 return null;
             });
@@ -226,8 +231,9 @@ final class Conformance {
     }
 
     private static Client client(Map<String, Object> step) {
-        var tokenFile = step.get("token_file") instanceof String file ? Path.of(file) : null;
-        return new Client((String) step.get("url"), tokenFile).holderInfo(step.get("holder_info") != Boolean.FALSE)
+        var url = (String) step.get("url");
+        var client = step.get("token_file") instanceof String file ? new Client(url, Path.of(file)) : new Client(url);
+        return client.holderInfo(step.get("holder_info") != Boolean.FALSE)
             .injectTrace(headers -> headers.put("traceparent", (String) step.get("traceparent")));
     }
 
@@ -348,6 +354,23 @@ final class Conformance {
         }
     }
 
+    private static void startTasks(Map<String, Object> step) {
+        var client = client(step);
+        Callable<Lock> block = () -> client.withLock(request(step), lock -> {
+            Thread.sleep((Long) step.get("ms"));
+            WORKED.incrementAndGet();
+            return lock;
+        });
+        for (int number = 0; number < (Long) step.get("count"); number++) TASKS.add(Task.start(block));
+    }
+
+    private static Map<String, Object> tally() {
+        var ended = TASKS.stream().map(Task::result).filter(CompletableFuture::isDone).toList();
+        var errors = ended.stream().filter(CompletableFuture::isCompletedExceptionally)
+            .map(result -> result.handle((lock, error) -> error.toString()).join()).toList();
+        return Map.of("worked", WORKED.get(), "succeeded", ended.size() - errors.size(), "errors", errors);
+    }
+
     private static Map<String, Object> play(Map<String, Object> step) throws Exception {
         var name = (String) step.get("as");
         if (step.containsKey("way")) return playWay(name, step);
@@ -370,6 +393,9 @@ final class Conformance {
             case "stopped" -> WORKS.get(name).stopping.result().join();
             case "progress" -> { return WORKS.get(name).progress(); }
             case "worked" -> { return WORKS.get(name).outcome(); }
+            case "finished" -> WORKS.get(name).form.result().join();
+            case "tasks" -> startTasks(step);
+            case "tally" -> { return tally(); }
             case "many" -> {
                 MANY.put(name, new ArrayList<>());
                 for (int number = 0; number < (Long) step.get("count"); number++)
@@ -407,7 +433,7 @@ final class Conformance {
             try {
                 answer = play(Json.read(line));
             } catch (LockException | CompletionException error) {
-                answer = describe((LockException) (error.getCause() == null ? error : error.getCause()));
+                answer = describe((LockException) (error instanceof CompletionException ? error.getCause() : error));
             }
             System.out.println(Json.write(answer));
         }

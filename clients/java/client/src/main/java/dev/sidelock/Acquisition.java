@@ -2,19 +2,21 @@ package dev.sidelock;
 
 import dev.sidelock.Transport.Answer;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 
 /**
- * One call for a lock. However it ends, the caller has the lock or nobody has. Each attempt has the steps {@link #connect},
- * {@link #send} and {@link #receive}, so that a {@link PendingLock} can wait between them without a thread.
+ * One call for a lock. However it ends, the caller has the lock or nobody has. After {@link #enterQueue}, each attempt has the steps
+ * {@link #connect}, {@link #send} and {@link #receive}, so that a {@link PendingLock} can wait between them without a thread.
  */
 final class Acquisition {
-    /** How long the client tries to undo a failed claim, in the background. */
-    private static final Duration GIVE_BACK_MAX = Duration.ofMinutes(1);
-    /** A failed call waits so long for that, because the process may exit next. A durable claim would outlive it. */
+    /** The first header of a campaign. */
+    static final String CANDIDATE = "Prefer: candidate\r\n";
+    /** A failed call waits so long until its claim is undone, because the process may exit next. A durable claim would outlive it. */
     private static final Duration GIVE_BACK_WAIT = Duration.ofMillis(100), DURABLE_GIVE_BACK_WAIT = Duration.ofSeconds(1);
     /** Nothing extends the deadline of a durable claim, so it may be early by this much only. */
     private static final Duration DURABLE_EARLY_MAX = Duration.ofMillis(100);
@@ -31,6 +33,8 @@ final class Acquisition {
     private final long waitMs;
     private final CompletableFuture<Void> testEnd;
     private long began = System.nanoTime();
+    /** Null for a call without a wait, and after the wait. */
+    private volatile WaitQueue.Ticket ticket;
     /** Null until the first attempt, and after the claim was given back. */
     private KeptClaim claim;
     private final Outage outage = new Outage();
@@ -40,7 +44,8 @@ final class Acquisition {
     private volatile Transport.Exchange exchange;
     private LockException notSent;
     private long sent;
-    private boolean isRepeat;
+    /** Whether an earlier attempt or the queue has used up a part of the wait. */
+    private boolean hasWaited;
     /** Whether the sidecar may have the claim, now and before the last attempt. */
     private boolean mayExist, existedBefore;
 
@@ -60,6 +65,8 @@ final class Acquisition {
     private void hangUp() {
         var pending = exchange;
         if (pending != null) pending.abort();
+        var queued = ticket;
+        if (queued != null) queued.turn().complete(null);
     }
 
     private void failIfTestHasEnded() {
@@ -70,6 +77,9 @@ final class Acquisition {
     Lock run() throws InterruptedException {
         Lock lock = null;
         try {
+            var turn = new CountDownLatch(1);
+            enterQueue(Blocks.isInside()).thenRun(turn::countDown);
+            turn.await();
             while (true) {
                 connect();
                 send();
@@ -78,13 +88,30 @@ final class Acquisition {
                 Thread.sleep(pause.toMillis());
             }
         } finally {
+            leaveQueue();
             if (lock == null) Threads.await(giveBack(), giveBackWait());
         }
+    }
+
+    /** The result completes when the call may go to the sidecar, or its wait is over. Call {@link #leaveQueue} in any case. */
+    CompletableFuture<?> enterQueue(boolean isInBlock) {
+        if (waitMs <= 0) return CompletableFuture.completedFuture(null);
+        boolean mustReachSidecar = request.hasOwnerOrPriority() || headers.startsWith(CANDIDATE);
+        ticket = WaitQueue.OF_PROCESS.enter(mustReachSidecar ? null : List.of(keeper, request.locksAndModes()), isInBlock);
+        hasWaited |= !ticket.turn().isDone();
+        if (testEnd.isDone()) hangUp();
+        return Threads.completeAfter(ticket.turn(), TimeUnit.MILLISECONDS.toNanos(waitMs - millisSince(began)));
+    }
+
+    void leaveQueue() {
+        if (ticket != null) WaitQueue.OF_PROCESS.leave(ticket);
+        ticket = null;
     }
 
     /** Begins an attempt. The result completes when {@link #send} need not wait for the stream. */
     CompletableFuture<?> connect() {
         failIfTestHasEnded();
+        if (ticket != null && !WaitQueue.OF_PROCESS.isAdmitted(ticket)) throw WaitQueue.OF_PROCESS.timeout();
         if (claim != null && claim.isLost()) giveBack();
         if (claim == null) beginClaim();
         notSent = null;
@@ -128,7 +155,7 @@ final class Acquisition {
     Lock receive() throws InterruptedException {
         var answer = readAnswer();
         failIfTestHasEnded();
-        isRepeat = true;
+        hasWaited = true;
         try {
             return claim.start(refresh(Claim.of(answer.orThrow(), sent)), stream, owner);
         } catch (LockException error) {
@@ -146,7 +173,9 @@ final class Acquisition {
         if (exchange == null) return new Answer(Transport.NOT_SENT, null, notSent);
         try {
             var answer = exchange.answer();
-            if (answer.error() != null && answer.status() != Transport.NO_ANSWER) mayExist = existedBefore;
+            // A proxy that reports an error may have passed the request on.
+            boolean isInDoubt = answer.status() == Transport.NO_ANSWER || answer.status() >= 500 && answer.error().isUnreachable();
+            if (answer.error() != null && !isInDoubt) mayExist = existedBefore;
             return answer;
         } finally {
             exchange = null;
@@ -161,8 +190,10 @@ final class Acquisition {
             return Optional.of(Sidecar.RETRY);
         }
         if (!Outage.isOutage(error) || opening != null && opening.isBuffered()) return Optional.empty();
-        // A test server does not come back.
-        if (status == Transport.NOT_SENT && error.isUnreachable() && keeper.hasTestEnded()) return Optional.empty();
+        if (status == Transport.NOT_SENT && error.isUnreachable()) {
+            if (keeper.hasTestEnded()) return Optional.empty(); // a test server does not come back
+            if (waitMs > 0) DefaultAddress.refuseWaitBeforeTestServer(keeper, error);
+        }
         boolean streamIsGone = status == 404 && error.isNotFound() && !stream.isOld();
         if (streamIsGone) keeper.retireStream(stream);
         // The error of an outage must come before the wait-timeout with which the client ends a long wait.
@@ -194,7 +225,7 @@ final class Acquisition {
             fields.remove("wait_ms");
             fields.put("wait_forever", true);
         } else if (waitMs > 0) {
-            fields.put("wait_ms", isRepeat ? Math.max(waitMs - millisSince(began), 1) : waitMs);
+            fields.put("wait_ms", hasWaited ? Math.max(waitMs - millisSince(began), 1) : waitMs);
         }
         return Json.write(fields);
     }
@@ -203,9 +234,14 @@ final class Acquisition {
     private Claim refresh(Claim granted) throws InterruptedException {
         long earlyMax = Math.min(granted.safeForNanos() / 3, request.isDurable() ? DURABLE_EARLY_MAX.toNanos() : Long.MAX_VALUE);
         if (granted.isGranted() && System.nanoTime() - granted.sent() < earlyMax) return granted;
-        var now = keeper.sidecar.show(granted.id());
-        // A sidecar that has restarted since the grant promises nothing for a durable claim.
-        return request.isDurable() && now.safeForNanos() == 0 ? keeper.sidecar.renew(now.id(), null) : now;
+        try {
+            // A durable renewal would cost a commit. But a sidecar that has restarted since the grant promises nothing without one.
+            var shown = request.isDurable() ? keeper.sidecar.show(granted.id()) : null;
+            if (shown != null && shown.safeForNanos() > 0) return shown;
+        } catch (LockException error) {
+            if (!error.isOverloaded()) throw error;
+        }
+        return keeper.sidecar.renew(granted.id(), null); // a full sidecar of any release admits this
     }
 
     /** Undoes a claim that the caller does not get. If the DELETE overtakes the claim, the sidecar refuses the claim. */
@@ -219,16 +255,7 @@ final class Acquisition {
             keeper.retire(unused);
             return CompletableFuture.completedFuture(null);
         }
-        var path = Sidecar.claimPath(unused.id) + (stream.isOld() ? "" : "?unused=true");
-        return CompletableFuture.runAsync(() -> {
-            try {
-                keeper.sidecar.release(path, "", GIVE_BACK_MAX);
-            } catch (LockException error) {
-                if (!error.isLoss()) keeper.abandon(unused);
-            } finally {
-                keeper.retire(unused);
-            }
-        }, keeper.cleaners);
+        return keeper.cleanUp(unused, stream.isOld() ? "" : "?unused=true");
     }
 
     /** The lock of the last claim was released, so a further attempt needs a new claim. */

@@ -95,12 +95,13 @@ final class AsyncBlock<T> {
     private void end(Lock lock, T value, Throwable error, Runnable release) {
         isStageComplete = true;
         var failure = LockException.isSignal(error, lock) ? null : error;
-        lock.inBackground(release)
+        boolean wasHeld = !lock.isLost(); // now, because the release may have to wait for a worker
+        lock.inBackground(() -> lock.afterWork(wasHeld, release))
             .whenCompleteAsync((done, releaseFailure) -> complete(value, failure == null ? releaseFailure : failure), Threads.POOL);
     }
 
     private void complete(T value, Throwable error) {
         if (error == null) result.complete(value);
-        else result.completeExceptionally(LockException.unwrap(error));
+        else result.completeExceptionally(LockException.afterWork(LockException.unwrap(error)));
     }
 }

@@ -75,7 +75,8 @@ public final class Block implements AutoCloseable {
     }
 
     /**
-     * Releases the lock, or leaves that to the last covered future. A durable lock stays. A repeat does nothing.
+     * Releases the lock, or leaves that to the last covered future. A durable lock stays. A repeat does nothing. A release
+     * that fails is logged.
      *
      * @throws LockException if the lock was lost
      */

@@ -46,6 +46,13 @@ final class Blocks {
         }
     }
 
+    /** Whether this thread runs a block. */
+    static boolean isInside() {
+        var blocks = CURRENT.get();
+        if (blocks.thread == null && blocks.parent == null) CURRENT.remove(); // or the thread would keep the package's classes
+        return !blocks.locks.isEmpty();
+    }
+
     /** May run on another thread: a transaction manager ends a transaction there after its timeout. */
     void remove(Lock lock) {
         locks.remove(lock);
@@ -68,12 +75,13 @@ final class Blocks {
         }
     }
 
+    @SuppressWarnings("unchecked") // the exception keeps its class
     private static <T, E extends Exception> T runUntilSignal(Lock lock, Client.Work<T, E> work) throws E, InterruptedException {
         try {
             return work.run(lock);
         } catch (Exception error) {
             if (LockException.isSignal(error, lock)) return null;
-            throw error;
+            throw (E) LockException.afterWork(error);
         }
     }
 }

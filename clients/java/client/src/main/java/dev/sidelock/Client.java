@@ -13,7 +13,7 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 
 /**
- * Takes locks from one sidecar. Many threads can use it at once. Clients with the same address and token file share their
+ * Takes locks from one sidecar. Many threads can use it at once. Clients with the same address and credentials share their
  * connections, so a client is cheap. Connections and threads end when they are idle, or with {@link #close}.
  */
 public final class Client implements AutoCloseable {
@@ -23,47 +23,64 @@ public final class Client implements AutoCloseable {
     private final Keeper ownKeeper;
     /** Null if the app has stated the address. */
     private final DefaultAddress defaultAddress;
+    /** Whether the app has passed the token file, and not the environment. */
+    private final boolean hasStatedTokenFile;
     private final boolean sendsHolderInfo;
     private final Consumer<Map<String, String>> injectTrace;
 
     /** A client of the sidecar at {@code SIDELOCK_URL}, or else {@code http://127.0.0.1:5625}; or of the running {@link TestServer}. */
-    public Client() { this(variable("SIDELOCK_URL").orElse("http://127.0.0.1:5625"), defaultTokenFile(), new DefaultAddress()); }
+    public Client() { this(Endpoint.of(Endpoint.defaultUrl()), new DefaultAddress(), false); }
 
     /**
-     * A client of the sidecar at {@code http://HOST:PORT} or {@code unix:PATH}. If the sidecar requires a token, its file is
-     * {@code SIDELOCK_API_TOKEN_FILE}.
+     * A client of the sidecar at {@code http://HOST:PORT}, {@code https://HOST[:PORT]} or {@code unix:PATH}. Its API token is in the
+     * file {@code SIDELOCK_API_TOKEN_FILE}, or else in the variable {@code SIDELOCK_API_TOKEN}.
      */
-    public Client(String url) { this(url, defaultTokenFile()); }
+    public Client(String url) { this(Endpoint.of(url), null, false); }
 
     /**
-     * A client that shows the token in this file to the sidecar; null for none. The file is read for each request, so you can
+     * A client that shows the token in this file to the sidecar; null for no file. The file is read for each request, so you can
      * replace the token at any time.
      */
-    public Client(String url, Path tokenFile) { this(url, tokenFile, null); }
+    public Client(String url, Path tokenFile) { this(Endpoint.of(url, tokenFile), null, tokenFile != null); }
 
-    private Client(String url, Path tokenFile, DefaultAddress defaultAddress) {
-        this(Keeper.shared(url, tokenFile), defaultAddress, !"0".equals(System.getenv("SIDELOCK_HOLDER_INFO")), TraceContext.OPEN_TELEMETRY);
+    private Client(Endpoint endpoint, DefaultAddress defaultAddress, boolean hasStatedTokenFile) {
+        this(endpoint, defaultAddress, hasStatedTokenFile, !"0".equals(System.getenv("SIDELOCK_HOLDER_INFO")), TraceContext.OPEN_TELEMETRY);
     }
 
-    private Client(Keeper ownKeeper, DefaultAddress defaultAddress, boolean sendsHolderInfo, Consumer<Map<String, String>> injectTrace) {
-        this.ownKeeper = ownKeeper;
+    private Client(Endpoint endpoint, DefaultAddress defaultAddress, boolean hasStatedTokenFile, boolean sendsHolderInfo,
+                   Consumer<Map<String, String>> injectTrace) {
+        ownKeeper = Keeper.shared(endpoint);
         this.defaultAddress = defaultAddress;
+        this.hasStatedTokenFile = hasStatedTokenFile;
         this.sendsHolderInfo = sendsHolderInfo;
         this.injectTrace = injectTrace;
     }
+
+    /** Returns a client that sends this API token, whatever the environment says. A token file in the constructor takes precedence. */
+    public Client apiToken(String token) {
+        return hasStatedTokenFile ? this : at(ownKeeper.endpoint.withApiToken(Objects.requireNonNull(token)));
+    }
+
+    /**
+     * Returns a client that trusts only the PEM certificates in this file, if its address is {@code https://}. The default is the file
+     * {@code SIDELOCK_API_CA_FILE}, or else the JVM's trust store. The certificate and the host name are always verified.
+     */
+    public Client caFile(Path file) { return at(ownKeeper.endpoint.withCaFile(Objects.requireNonNull(file))); }
+
+    private Client at(Endpoint endpoint) { return new Client(endpoint, defaultAddress, hasStatedTokenFile, sendsHolderInfo, injectTrace); }
 
     /**
      * Returns a client whose claims do or do not carry the program, process id, thread and call site. By default they do, unless
      * {@code SIDELOCK_HOLDER_INFO} is 0.
      */
-    public Client holderInfo(boolean isOn) { return new Client(ownKeeper, defaultAddress, isOn, injectTrace); }
+    public Client holderInfo(boolean isOn) { return new Client(ownKeeper.endpoint, defaultAddress, hasStatedTokenFile, isOn, injectTrace); }
 
     /**
      * Returns a client that calls the hook for each claim, to put {@code traceparent} and {@code tracestate} into the map. The
      * default uses the current context of OpenTelemetry, if its API is on the class path.
      */
     public Client injectTrace(Consumer<Map<String, String>> hook) {
-        return new Client(ownKeeper, defaultAddress, sendsHolderInfo, Objects.requireNonNull(hook));
+        return new Client(ownKeeper.endpoint, defaultAddress, hasStatedTokenFile, sendsHolderInfo, Objects.requireNonNull(hook));
     }
 
     /** Work under a lock, with a result. */
@@ -80,6 +97,9 @@ public final class Client implements AutoCloseable {
 
     /**
      * Takes the lock, returns the result of the work, and releases the lock in any case. Only a durable lock stays.
+     * <p>
+     * Work that ends before the {@link Lock#deadline} succeeds, and a release that fails is logged. Once the work has begun, no
+     * exception is retryable: see {@link LockException#afterWork}.
      * <p>
      * Nested calls on one thread share an owner. So if threads or processes wait for each other, one of them gets an exception with
      * the code {@code deadlock}, which shows the cycle.
@@ -184,11 +204,11 @@ public final class Client implements AutoCloseable {
     }
 
     PendingLock pendingLock(Request request, Thread owner) {
-        return new PendingLock(acquisition(request, null, null, owner, ""), keeper().workers);
+        return new PendingLock(acquisition(request, null, null, owner, ""), keeper());
     }
 
     PendingLock pendingCampaign(Request request, Thread owner) {
-        return new PendingLock(acquisition(request, null, null, owner, "Prefer: candidate\r\n"), keeper().workers);
+        return new PendingLock(acquisition(request, null, null, owner, Acquisition.CANDIDATE), keeper());
     }
 
     /** Call it on the app's thread, which has the call site and the trace. */
@@ -244,8 +264,6 @@ public final class Client implements AutoCloseable {
     @Override public void close() { ownKeeper.closeIfIdle(); }
 
     Keeper keeper() { return defaultAddress == null ? ownKeeper : defaultAddress.resolve(ownKeeper); }
-
-    private static Path defaultTokenFile() { return variable("SIDELOCK_API_TOKEN_FILE").map(Path::of).orElse(null); }
 
     static Optional<String> variable(String name) {
         return Optional.ofNullable(System.getenv(name)).filter(value -> !value.isEmpty());

@@ -9,42 +9,69 @@ import java.net.StandardProtocolFamily;
 import java.net.StandardSocketOptions;
 import java.net.UnixDomainSocketAddress;
 import java.nio.ByteBuffer;
+import java.nio.channels.ByteChannel;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import java.util.Locale;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import javax.net.ssl.SSLEngine;
+import javax.net.ssl.SSLException;
 
 /**
- * An HTTP connection, over TCP or a Unix socket, which the JDK's HTTP client cannot use. An interrupt or a close by another
+ * An HTTP connection, over TCP, TLS or a Unix socket, which the JDK's HTTP client cannot use. An interrupt or a close by another
  * thread ends whatever it waits for.
  */
 final class Connection implements Closeable {
     /** Of a body or a line. A lock with many holders and a full queue is far below. */
     private static final int BYTES_MAX = 16 << 20;
+    /** A stream and an endless wait have no time limit of their own. A cold JVM can need seconds for its first handshake. */
+    private static final Duration HANDSHAKE_MAX = Duration.ofSeconds(10);
 
     private final SocketAddress address;
     private final SocketChannel socket;
+    /** Null without TLS. */
+    private final SSLEngine engine;
+    /** The socket, or TLS on it; null until that is connected. */
+    private ByteChannel channel;
     private final ByteBuffer received = ByteBuffer.allocate(4096).flip();
     /** Of the present answer; -1 if its head has none. */
     private int length;
-    private boolean isChunked, isLast, wasConnected, hasEnded;
+    private boolean isChunked, isLast, hasEnded;
     private long answeredAt;
     /** The unread bytes of the present chunk. */
     private int chunkLeft;
     /** Null unless the {@link Poller} watches the socket. */
     private volatile CompletableFuture<Void> readable;
 
-    Connection(SocketAddress address) throws IOException {
+    Connection(SocketAddress address, SSLEngine engine) throws IOException {
         this.address = address;
+        this.engine = engine;
         boolean isUnix = address instanceof UnixDomainSocketAddress;
         socket = isUnix ? SocketChannel.open(StandardProtocolFamily.UNIX) : SocketChannel.open();
         if (!isUnix) socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
     }
 
     void send(String head, String body) throws IOException {
-        if (!wasConnected) wasConnected = socket.connect(address);
+        if (channel == null) {
+            socket.connect(address);
+            channel = engine == null ? socket : handshake();
+        }
         var text = head + "Content-Length: " + body.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + body;
-        for (var bytes = ByteBuffer.wrap(text.getBytes(StandardCharsets.UTF_8)); bytes.hasRemaining();) socket.write(bytes);
+        for (var bytes = ByteBuffer.wrap(text.getBytes(StandardCharsets.UTF_8)); bytes.hasRemaining();) channel.write(bytes);
+    }
+
+    private ByteChannel handshake() throws IOException {
+        var hangUp = Threads.TIMER.schedule(this::close, HANDSHAKE_MAX.toNanos(), TimeUnit.NANOSECONDS);
+        try {
+            return TlsChannel.open(socket, engine);
+        } catch (SSLException | RuntimeException refusal) { // an empty trust store is a RuntimeException
+            throw LockException.tlsFailure("the TLS handshake with " + engine.getPeerHost() + " failed (" + refusal.getMessage()
+                + "): check the address, the server's certificate and SIDELOCK_API_CA_FILE");
+        } finally {
+            hangUp.cancel(false);
+        }
     }
 
     /** Completes when the answer begins, or the connection is closed. No thread waits meanwhile. */
@@ -52,7 +79,16 @@ final class Connection implements Closeable {
         var event = new CompletableFuture<Void>();
         readable = event;
         Poller.watch(socket, event);
-        return event;
+        return engine == null ? event : event.thenCompose(ready -> hasAnswerBegun() ? event : whenReadable());
+    }
+
+    /** Does not block. With TLS, a session ticket also makes the socket readable. */
+    private boolean hasAnswerBegun() {
+        try {
+            return isClosed() || fill() || hasEnded;
+        } catch (IOException broken) {
+            return true; // the next read reports it
+        }
     }
 
     /** Reads the head of the answer, and returns its status. The body is still to be read. */
@@ -144,7 +180,7 @@ final class Connection implements Closeable {
     private boolean fill() throws IOException {
         if (!received.hasRemaining()) {
             try {
-                hasEnded |= socket.read(received.clear()) < 0;
+                hasEnded |= channel.read(received.clear()) < 0;
             } catch (IOException broken) {
                 hasEnded = true;
                 throw broken;
@@ -156,7 +192,7 @@ final class Connection implements Closeable {
     }
 
     /** If not, no request has reached the sidecar. */
-    boolean wasConnected() { return wasConnected; }
+    boolean wasConnected() { return channel != null; }
 
     /** Whether a read has found the end of the connection, or of a streamed body. */
     boolean hasEnded() { return hasEnded || isClosed(); }

@@ -1,5 +1,6 @@
 package dev.sidelock;
 
+import java.util.List;
 import java.util.Map;
 
 /** Has a {@link Lock} without a server, for mocks of a client. The lock is held until its release or {@link #lose}. */
@@ -13,6 +14,6 @@ public final class FakeLock {
     /** {@return the lock for the mock to return} */
     public Lock lock() { return lock; }
 
-    /** Reports a loss with the reason {@code broken}. */
-    public void lose() { claim.lose(LockException.lost("broken")); }
+    /** Reports a loss with the reason {@code broken}, and waits for the callbacks as {@link TestServer#lose} does. */
+    public void lose() { KeptClaim.breakForTest(List.of(claim)); }
 }

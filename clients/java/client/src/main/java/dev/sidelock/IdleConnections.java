@@ -7,13 +7,13 @@ import java.util.concurrent.TimeUnit;
 
 /** The connections to one sidecar that wait for their next request, for at most {@link Threads#IDLE_MAX}. */
 final class IdleConnections {
-    /** Those in use have no limit, because each waiting claim needs one. */
-    private static final int COUNT_MAX = 64;
-
+    private final int countMax;
     /** The most recently used one is first. */
     private final Deque<Connection> connections = new ArrayDeque<>();
     /** Null if none is planned. */
     private Future<?> sweep;
+
+    IdleConnections(int countMax) { this.countMax = countMax; }
 
     /** Null if there is none. Checks the age, because the sweep is late after a pause of the process. */
     synchronized Connection take() {
@@ -23,7 +23,7 @@ final class IdleConnections {
 
     /** Returns whether there was room. */
     synchronized boolean offer(Connection connection) {
-        if (connections.size() == COUNT_MAX) return false;
+        if (connections.size() == countMax) return false;
         connections.addFirst(connection);
         if (sweep == null) planSweep();
         return true;

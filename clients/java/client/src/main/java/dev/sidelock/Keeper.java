@@ -22,18 +22,23 @@ final class Keeper {
     private static final int BATCH_MAX = 1000;
     /** So many releases of asynchronous calls can wait for the cluster at once. */
     private static final int WORKERS_MAX = 16;
+    /** So many asynchronous calls can connect at once. */
+    private static final int SENDERS_MAX = 8;
+    /** How long a release is repeated that nobody waits for. */
+    private static final Duration CLEANUP_MAX = Duration.ofMinutes(1);
     private static final Duration CLOSE_WAIT_MAX = Duration.ofSeconds(1);
     private static final Duration RETIRED_CHECK_EVERY = Duration.ofSeconds(1);
     /** Many programs make a client for each lock. */
     private static final Map<Endpoint, Keeper> SHARED = new ConcurrentHashMap<>();
 
-    private record Endpoint(String url, Path tokenFile) {}
-
+    final Endpoint endpoint;
     final Sidecar sidecar;
     /** For the short requests of asynchronous calls. Never runs code of the app. */
     final Pool workers = Pool.bounded(WORKERS_MAX);
+    /** For their claims. Not the workers, because a holder must not wait until hundreds of waiters have connected. */
+    final Pool senders = Pool.bounded(SENDERS_MAX);
     /** For undoing claims. Not the workers, because that goes on for a minute if the sidecar is away. */
-    final Pool cleaners = Pool.bounded(WORKERS_MAX);
+    private final Pool cleaners = Pool.bounded(WORKERS_MAX);
     /** Requested or held, and not durable. */
     private final Map<String, KeptClaim> claims = new HashMap<>();
     /** Ids that the sidecar has yet to unbind. */
@@ -53,9 +58,14 @@ final class Keeper {
     private long wakeAt;
     private boolean inRound;
 
-    private Keeper(Endpoint at) { sidecar = new Sidecar(new Transport(at.url(), at.tokenFile())); }
+    private Keeper(Endpoint endpoint) {
+        this.endpoint = endpoint;
+        sidecar = new Sidecar(new Transport(endpoint));
+    }
 
-    static Keeper shared(String url, Path tokenFile) { return SHARED.computeIfAbsent(new Endpoint(url, tokenFile), Keeper::new); }
+    static Keeper shared(Endpoint endpoint) { return SHARED.computeIfAbsent(endpoint, Keeper::new); }
+
+    static Keeper shared(String url, Path tokenFile) { return shared(Endpoint.of(url, tokenFile)); }
 
     /** Returns the stream, and begins to open one if there is none. */
     ClientStream stream() {
@@ -156,7 +166,7 @@ final class Keeper {
         sidecar.transport.closeIdle();
         if (closed != null) closed.awaitEnd(CLOSE_WAIT_MAX);
         Threads.await(Poller.endIfIdle(), CLOSE_WAIT_MAX);
-        Pool.endIdleThreads(List.of(workers, cleaners, Threads.POOL, Threads.TIMER));
+        Pool.endIdleThreads(List.of(workers, senders, cleaners, Threads.POOL, Threads.TIMER));
     }
 
     synchronized boolean keeps(String id) { return claims.containsKey(id); }
@@ -185,10 +195,8 @@ final class Keeper {
         if (grantedInTest != null) grantedInTest.add(claim);
     }
 
-    /** A test has broken the lock. The sidecar's event would come a moment later, and for a durable claim not at all. */
-    synchronized void reportBreak(String name, List<Long> tokens) {
-        for (var claim : grantedInTest)
-            if (tokens.contains(claim.tokens().getOrDefault(name, 0L))) claim.lose(LockException.lost("broken"));
+    synchronized List<KeptClaim> grantedInTest(String name, List<Long> tokens) {
+        return grantedInTest.stream().filter(claim -> tokens.contains(claim.tokens().getOrDefault(name, 0L))).toList();
     }
 
     synchronized void endTest() {
@@ -199,6 +207,19 @@ final class Keeper {
 
     private synchronized void extend(String id, ClientStream boundTo, long deadline) {
         if (keeps(id)) claims.get(id).extend(boundTo, deadline);
+    }
+
+    /** Deletes a claim in the background. If that fails, the claim ends with its lease. */
+    CompletableFuture<Void> cleanUp(KeptClaim claim, String query) {
+        return CompletableFuture.runAsync(() -> {
+            try {
+                sidecar.release(Sidecar.claimPath(claim.id) + query, "", CLEANUP_MAX);
+            } catch (LockException error) {
+                if (!error.isLoss()) abandon(claim);
+            } finally {
+                retire(claim);
+            }
+        }, cleaners);
     }
 
     /** Lets a claim end with its lease. */

@@ -36,6 +36,8 @@ final class KeptClaim {
     private long due, halfDue;
     /** Callers get copies, with their own stack trace. */
     private LockException loss;
+    /** Completes when the app's callbacks for the loss have run. */
+    private volatile CompletableFuture<Void> lossReported = CompletableFuture.completedFuture(null);
     /** A loss for the work, but the renewals go on while the work winds down. */
     private volatile boolean isReleasedById;
     /** Whether the app never got the lock, so that no minimum hold applies. */
@@ -160,11 +162,21 @@ final class KeptClaim {
             stopKeeping();
             keeper.retire(this);
             // The app's callbacks may block.
-            for (var future : locks.values())
-                if (future != null) Threads.POOL.execute(() -> future.complete(error.copy()));
+            lossReported = CompletableFuture.allOf(locks.values().stream().filter(Objects::nonNull)
+                .map(future -> CompletableFuture.runAsync(() -> future.complete(error.copy()), Threads.POOL))
+                .toArray(CompletableFuture<?>[]::new));
             if (ownStream != null) Threads.TIMER.schedule(ownStream::close, granted.leaseNanos(), TimeUnit.NANOSECONDS);
         }
     }
+
+    /** Loses the claims, and waits for the app's callbacks. The wait has a limit, because a callback may be waiting for this thread. */
+    static void breakForTest(List<KeptClaim> claims) {
+        for (var claim : claims) claim.lose(LockException.lost("broken"));
+        var reported = claims.stream().map(claim -> claim.lossReported).toArray(CompletableFuture<?>[]::new);
+        Threads.await(CompletableFuture.allOf(reported), Lock.BLOCK_WAIT_MAX);
+    }
+
+    void releaseInBackground() { keeper.cleanUp(this, ""); }
 
     void renew(Duration ttl) throws InterruptedException {
         if (isFake) return;

@@ -26,7 +26,8 @@ final class LazyResults {
         var lock = block.lock();
         if (result != null && IS_PUBLISHER.get(result.getClass()))
             throw LockException.invalid("a publisher would do its work after the release: subscribe under the lock, and return a future");
-        if (!isPending(result)) return result;
+        boolean isPlain = result != null && result.getClass() == CompletableFuture.class || result instanceof WatchedFuture;
+        if (!isPending(result)) return isPlain ? (T) afterWork((CompletableFuture<?>) result) : result;
         // Programs for release 0.2.0 return such futures, and rely on the release. Holding the lock would deadlock them.
         if (BlockWait.childWaitsFor(lock)) {
             Warning.FUTURE_NOT_LOCKED.logOnce(lock);
@@ -35,8 +36,13 @@ final class LazyResults {
         }
         var stage = result instanceof CompletionStage<?> own ? own : whenDone((Future<?>) result);
         var released = AsyncBlock.follow(block, stage);
-        boolean isPlain = result.getClass() == CompletableFuture.class || result instanceof WatchedFuture;
         return isPlain ? (T) released : result; // the caller may need the exact type
+    }
+
+    private static CompletableFuture<?> afterWork(CompletableFuture<?> done) {
+        if (!done.isCompletedExceptionally()) return done;
+        Throwable thrown = done.handle((value, error) -> error).join(), reported = LockException.afterWork(thrown);
+        return reported == thrown ? done : CompletableFuture.failedFuture(reported);
     }
 
     private static boolean isPending(Object result) {

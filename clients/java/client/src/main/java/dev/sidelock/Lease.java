@@ -209,6 +209,16 @@ public final class Lease {
         }
     }
 
+    /**
+     * Like {@link #release}, for work that is done: only a loss is thrown, and any other failure is logged. If the time is positive,
+     * this calls {@link #keepFor} instead.
+     */
+    public void finish(Duration keepFor) {
+        lock.afterWork(!lock.isLost(), () -> {
+            if (keepFor.isNegative() || keepFor.isZero() || !keepFor(keepFor)) release();
+        });
+    }
+
     private void releaseAgain() {
         try {
             release();

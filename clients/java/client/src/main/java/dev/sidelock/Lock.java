@@ -102,7 +102,8 @@ public final class Lock implements AutoCloseable {
 
     /**
      * Gives the lock back. Throws a {@link LockException} if you had lost the lock before. After any other exception, you can call
-     * it again; if you do not, the lock ends with its lease. Otherwise a repeat does nothing.
+     * it again; if you do not, the lock ends with its lease. Otherwise a repeat does nothing. Here, as with {@link #renew},
+     * {@link LockException#retryable} is about this call, and not about your work.
      * <p>
      * On any thread but the one that took the lock, this first completes {@link #lost} and runs its callbacks. It then waits for
      * the work of a block to return, but for at most 5 seconds. Work that takes longer goes on without the lock.
@@ -230,11 +231,31 @@ public final class Lock implements AutoCloseable {
         var ended = block;
         block = null; // before the signal is read, so that either this call or that of the signaller frees the lock
         try {
-            if (!claim.isDurable || signal != null) free();
+            if (!claim.isDurable || signal != null) finish(this::free);
             if (signal != null) claim.throwIfLost(); // also if the signaller has freed the lock
         } finally {
             ReleaseById.blockEnds(this);
             ended.complete(null);
+        }
+    }
+
+    /** Releases at the end of the work. If that fails, the background goes on trying. */
+    private void finish(Runnable release) {
+        if (!afterWork(!isLost(), release) && !isReleased) claim.releaseInBackground();
+    }
+
+    /**
+     * Runs the release of finished work, and returns whether it has succeeded. An exception would make the app repeat that work, so
+     * this throws only a loss that may have come before the work's end. {@code wasHeld} is the state at that end.
+     */
+    boolean afterWork(boolean wasHeld, Runnable release) {
+        try {
+            release.run();
+            return true;
+        } catch (LockException error) {
+            if (error.isLoss() && !(wasHeld && error.isExpiry())) throw error;
+            Warning.RELEASE_FAILED.log(this, error.getMessage());
+            return false;
         }
     }
 
@@ -257,14 +278,16 @@ public final class Lock implements AutoCloseable {
     }
 
     /**
-     * Does the same as {@link #release}, but a durable lock stays. No thread took the lock of {@link Client#lockAsync}, so its
-     * {@code close} is the owner's own release on any thread.
+     * Does the same as {@link #release}, but a durable lock stays, and a release that fails is only logged, because the work is done.
+     * No thread took the lock of {@link Client#lockAsync}, so its {@code close} is the owner's own release on any thread.
+     *
+     * @throws LockException if the lock was lost
      */
     @Override public void close() {
-        if (claim.isDurable) return;
-        if (owner == null && block == null) free();
-        else release();
+        if (!claim.isDurable) finish(owner == null && block == null ? this::free : this::release);
     }
+
+    boolean isLost() { return claim.isLost(); }
 
     boolean isDurable() { return claim.isDurable; }
 

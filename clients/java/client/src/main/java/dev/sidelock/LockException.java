@@ -2,18 +2,22 @@ package dev.sidelock;
 
 import java.time.Duration;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 
 /** The sidecar refused a request or did not answer, or the lock was lost. */
 public final class LockException extends RuntimeException {
     private static final long serialVersionUID = 1;
+    /** A claim that ends for one of these reasons has held until its safe deadline. A lock that was broken by force has not. */
+    private static final Set<String> EXPIRY_REASONS = Set.of(
+        "deadline-passed", "ttl-expired", "max-hold", "session-expired", "session-lost", "cluster-restored", "not-found");
 
     /** What to decide by: lock-held, wait-timeout, claim-lost, ..., and sidecar-unreachable if nobody answers. */
     public final String code;
     /** For people. */
     public final String detail;
-    /** Whether the same request may succeed later. */
+    /** Whether the same request may succeed later. If a block throws this, its work has not begun. */
     public final boolean retryable;
     /** When; null if that is not known. */
     public final Duration retryAfter;
@@ -28,6 +32,7 @@ public final class LockException extends RuntimeException {
     public final ClaimSummary holder;
     /** The lock whose work this exception asks to stop; null for all other exceptions. */
     private transient Lock signalled;
+    private boolean isTlsFailure;
 
     /** Any error, for mocks of a client. The last four arguments may be null. */
     public LockException(String code, String detail, boolean retryable, Duration retryAfter, String reason, String traceId,
@@ -80,6 +85,35 @@ public final class LockException extends RuntimeException {
 
     static LockException unreachable(String detail) { return new LockException("sidecar-unreachable", detail, true); }
 
+    /** A repeat would only hide a wrong certificate or CA file. */
+    static LockException tlsFailure(String detail) {
+        var failure = new LockException("sidecar-unreachable", detail, false);
+        failure.isTlsFailure = true;
+        return failure;
+    }
+
+    /**
+     * {@return what to throw in place of an exception that has ended work under a lock} A retryable {@code LockException}, as of a
+     * nested call, becomes a copy that is not retryable, also inside the wrapper of a future. All other exceptions, and null, stay
+     * as they are. {@link Client#withLock} does this by itself, but try-with-resources cannot.
+     */
+    @SuppressWarnings("unchecked") // a copy has the class of its original
+    public static <E extends Throwable> E afterWork(E error) {
+        Throwable copy;
+        if (error instanceof LockException it && it.retryable) {
+            copy = new LockException(it.code, it.detail, false, null, it.reason, it.traceId, it.holder);
+        } else if (error != null && (error.getClass() == CompletionException.class || error.getClass() == ExecutionException.class)) {
+            var cause = afterWork(error.getCause());
+            if (cause == error.getCause()) return error;
+            copy = error instanceof CompletionException ? new CompletionException(cause) : new ExecutionException(cause);
+        } else {
+            return error;
+        }
+        copy.setStackTrace(error.getStackTrace());
+        for (var suppressed : error.getSuppressed()) copy.addSuppressed(suppressed);
+        return (E) copy;
+    }
+
     static LockException silent() { return unreachable("the sidecar does not answer"); }
 
     /** The sidecar's answer to a request about a claim, if it is a refusal. */
@@ -96,13 +130,19 @@ public final class LockException extends RuntimeException {
 
     boolean isLoss() { return reason != null; }
 
+    boolean isExpiry() { return isLoss() && EXPIRY_REASONS.contains(reason); }
+
+    boolean isOverloaded() { return code.equals("overloaded"); }
+
     boolean isUnreachable() { return code.equals("sidecar-unreachable"); }
 
     /** For releases and observers, which also outlast the refusal of a proxy. */
-    boolean isWorthRepeating() { return retryable || isUnreachable(); }
+    boolean isWorthRepeating() { return retryable || isUnreachable() && !isTlsFailure; }
 
     boolean isNotFound() { return "not-found".equals(reason); }
 
     /** With the stack trace of this thread. */
-    LockException copy() { return new LockException(code, detail, retryable, retryAfter, reason, traceId, holder); }
+    LockException copy() {
+        return isTlsFailure ? tlsFailure(detail) : new LockException(code, detail, retryable, retryAfter, reason, traceId, holder);
+    }
 }

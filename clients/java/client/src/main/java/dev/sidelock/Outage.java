@@ -5,7 +5,6 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicLong;
 
 /** Which errors a waiting call rides through, and how long it pauses between its attempts. Each call has one object. */
 final class Outage {
@@ -21,9 +20,7 @@ final class Outage {
     private static final int STALE_REPEATS_MAX = 5;
     /** Without a failure. */
     private static final long OVER_AFTER_MS = 10_000;
-    private static final long WARN_AFTER_MS = 2000, WARN_EVERY_MS = 60_000;
-    /** By any call of the process. */
-    private static final AtomicLong WARNED_AT = new AtomicLong(nowMs() - WARN_EVERY_MS);
+    private static final long WARN_AFTER_MS = 2000;
 
     private long began, failedAt = nowMs() - OVER_AFTER_MS;
     private int staleRepeats;
@@ -48,10 +45,7 @@ final class Outage {
         return Optional.of(Duration.ofMillis(Math.min(ThreadLocalRandom.current().nextLong(longest / 2, longest), waitLeftMs)));
     }
 
-    static void warn(Exception cause) {
-        long now = nowMs(), last = WARNED_AT.get();
-        if (now - last >= WARN_EVERY_MS && WARNED_AT.compareAndSet(last, now)) Warning.OUTAGE.log(cause);
-    }
+    static void warn(Exception cause) { Warning.OUTAGE.logRarely(cause.getMessage()); }
 
     private static long nowMs() { return TimeUnit.NANOSECONDS.toMillis(System.nanoTime()); }
 }

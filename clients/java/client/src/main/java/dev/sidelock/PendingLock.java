@@ -14,7 +14,7 @@ final class PendingLock {
     /** Completes when a claim that the caller does not get is gone. */
     private final CompletableFuture<Void> undone = new CompletableFuture<>();
     private final Acquisition acquisition;
-    private final Executor workers;
+    private final Keeper keeper;
     /** Completes to run the next step. */
     private volatile CompletableFuture<Void> resume = new CompletableFuture<>();
     /** The release of the last grant that nobody wanted. */
@@ -25,21 +25,24 @@ final class PendingLock {
         void run() throws InterruptedException;
     }
 
-    PendingLock(Acquisition acquisition, Executor workers) {
+    PendingLock(Acquisition acquisition, Keeper keeper) {
         this.acquisition = acquisition;
-        this.workers = workers;
+        this.keeper = keeper;
         result.whenComplete((lock, error) -> resume.complete(null));
     }
 
     /** Unless the hook returns null, the grant is given back. A new claim begins when the hook's future completes. */
     void askBeforeGrant(Supplier<CompletableFuture<Void>> hook) { onGrant = hook; }
 
-    void start() { workers.execute(() -> run(this::connect)); }
+    void start() { run(this::enterQueue); }
+
+    /** A block does not wait for an asynchronous call, and can start thousands of them. */
+    private void enterQueue() { next(acquisition.enterQueue(false), this::connect); }
 
     private void connect() {
         var opened = acquisition.connect();
         long patience = acquisition.nanosLeft();
-        Threads.completeAfter(next(opened, this::send), patience);
+        Threads.completeAfter(next(opened, this::send, keeper.senders), patience);
     }
 
     private void send() throws InterruptedException {
@@ -53,6 +56,7 @@ final class PendingLock {
             Threads.completeAfter(next(new CompletableFuture<>(), this::connect), acquisition.pause().toNanos());
             return;
         }
+        acquisition.leaveQueue();
         var pause = onGrant.get();
         if (pause != null) {
             acquisition.forgetClaim();
@@ -67,16 +71,18 @@ final class PendingLock {
 
     private void restart() {
         acquisition.restartWait();
-        connect();
+        enterQueue();
     }
 
+    private CompletableFuture<Void> next(CompletableFuture<?> event, Step step) { return next(event, step, keeper.workers); }
+
     /** Plans a step for after the event or a withdrawal. Returns a future that runs the step sooner. */
-    private CompletableFuture<Void> next(CompletableFuture<?> event, Step step) {
+    private CompletableFuture<Void> next(CompletableFuture<?> event, Step step, Executor threads) {
         var trigger = new CompletableFuture<Void>();
         resume = trigger;
         if (result.isDone()) trigger.complete(null);
         event.whenComplete((value, error) -> trigger.complete(null));
-        trigger.thenRunAsync(() -> run(step), workers);
+        trigger.thenRunAsync(() -> run(step), threads);
         return trigger;
     }
 
@@ -91,7 +97,9 @@ final class PendingLock {
     }
 
     private CompletableFuture<Boolean> giveBack() {
-        return CompletableFuture.allOf(acquisition.giveBack(), declined).handle((done, error) -> undone.complete(null));
+        var deleted = acquisition.giveBack();
+        acquisition.leaveQueue();
+        return CompletableFuture.allOf(deleted, declined).handle((done, error) -> undone.complete(null));
     }
 
     /** Ends the wait with this error, and waits for the claim to be deleted. Returns the lock if the caller has got it before. */

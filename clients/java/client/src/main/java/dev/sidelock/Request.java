@@ -38,8 +38,9 @@ public final class Request {
     public Request waitForever() { return with("wait_ms", Long.MAX_VALUE); }
 
     /**
-     * How long the lock outlives a frozen process, or a broken connection such as a restart of the sidecar. The default is that of
-     * the lock's policy, or else 10 s. A durable lock ends so long after its last renewal.
+     * How long the lock stays closed to others after this process has frozen, or its connection has broken. The default is that of
+     * the lock's policy, or else 10 s. A long time does not let your work survive a long pause: {@link Lock#deadline} is also
+     * limited by the sidecar's {@code --session-ttl}, by default 10 s. A durable lock ends this long after its last renewal.
      */
     public Request ttl(Duration time) { return with("ttl_ms", millis(time)); }
 
@@ -97,6 +98,7 @@ public final class Request {
     boolean isDurable() { return Boolean.TRUE.equals(body.get("durable")); }
     boolean isReentrant() { return isReentrant; }
     boolean isAsyncRelease() { return isAsyncRelease; }
+    boolean hasOwnerOrPriority() { return body.containsKey("owner") || number("priority", 0) != 0; }
     long number(String field, long absent) { return body.get(field) instanceof Number number ? number.longValue() : absent; }
     long waitMs() { return number("wait_ms", Boolean.TRUE.equals(body.get("queue")) ? WAIT_MS_MAX : 0); }
 

@@ -1,11 +1,11 @@
 package dev.sidelock;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
 import java.net.SocketAddress;
 import java.net.UnixDomainSocketAddress;
 import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -22,11 +22,21 @@ final class Transport {
     /** Keeps the reader of a stream from spinning while the heap is full. */
     private static final long FAILURE_PAUSE_NANOS = 50_000_000;
     private static final String UNIX = "unix:";
-    private static final Pattern HTTP = Pattern.compile("http://([^/:]+|\\[[^]/]+])(?::(\\d{1,5}))?/?");
+    private static final Pattern HTTP = Pattern.compile("http(?<tls>s)?://(?<host>[^/:@?#\\s]+|\\[[^]/]+])(?::(?<port>\\d{1,5}))?/?");
+    /** The connections in use are limited by the {@link WaitQueue}. */
+    private static final int IDLE_MAX = 64;
 
-    private final String url, host;
-    private final Path tokenFile;
-    private final IdleConnections idle = new IdleConnections();
+    private final Endpoint endpoint;
+    private final String url, host, authority;
+    private final int port;
+    /** Null unless the address is https://. */
+    private final Tls tls;
+    private final IdleConnections idle = new IdleConnections(IDLE_MAX);
+    /** No waiter can take this connection, so renewals need neither a new file nor room at the sidecar. */
+    private final IdleConnections forRenewals = new IdleConnections(1);
+    /** Null if there is none, or its file was never read. */
+    private volatile String apiToken;
+    private volatile boolean hasAnswered;
 
     /** Has either a body or an error. */
     record Answer(int status, Map<String, Object> body, LockException error) {
@@ -36,38 +46,46 @@ final class Transport {
         }
     }
 
-    Transport(String url, Path tokenFile) {
-        this.url = url;
-        this.tokenFile = tokenFile;
-        host = url.startsWith(UNIX) ? "localhost" : url.replaceAll("^http://|/$", "");
-        if (url.startsWith(UNIX) || HTTP.matcher(url).matches()) return;
-        var detail = "the sidecar's address must be http://HOST:PORT or unix:PATH, not '" + url + "'";
-        throw new LockException("invalid-request", detail, false);
+    Transport(Endpoint endpoint) {
+        this.endpoint = endpoint;
+        url = endpoint.url();
+        apiToken = endpoint.apiToken();
+        var http = HTTP.matcher(url.startsWith(UNIX) ? "http://localhost" : url);
+        if (!http.matches())
+            throw LockException.invalid("the sidecar's address must be http://HOST:PORT, https://HOST[:PORT] or unix:PATH, not '" + url + "'");
+        boolean hasTls = http.group("tls") != null, hasPort = http.group("port") != null;
+        host = http.group("host");
+        port = hasPort ? Integer.parseInt(http.group("port")) : hasTls ? 443 : 80;
+        authority = hasPort ? host + ":" + port : host;
+        tls = hasTls ? new Tls(host, port, endpoint.caFile()) : null;
     }
 
     private SocketAddress address() {
-        if (url.startsWith(UNIX)) return UnixDomainSocketAddress.of(url.substring(UNIX.length()));
-        var http = HTTP.matcher(url);
-        http.matches();
-        return new InetSocketAddress(http.group(1), http.group(2) == null ? 80 : Integer.parseInt(http.group(2)));
+        return url.startsWith(UNIX) ? UnixDomainSocketAddress.of(url.substring(UNIX.length())) : new InetSocketAddress(host, port);
     }
+
+    /** Whether any request has ever got a response. */
+    boolean hasAnswered() { return hasAnswered; }
 
     /** A connection outside the pool, not yet connected. Close it in any case. */
     Connection open() {
         try {
-            return new Connection(address());
+            return new Connection(address(), tls == null ? null : tls.newEngine());
         } catch (IOException | IllegalArgumentException error) {
             throw unreachable(error);
         }
     }
 
-    private Connection take() {
-        var connection = idle.take();
+    private Connection take(IdleConnections preferred) {
+        var connection = preferred.take();
+        if (connection == null) connection = idle.take();
         return connection == null ? open() : connection;
     }
 
-    /** If one connection has broken, the sidecar has probably closed all. */
-    void closeIdle() { idle.closeAll(); }
+    void closeIdle() {
+        idle.closeAll();
+        forRenewals.closeAll();
+    }
 
     /** Sends a request once. Each of the headers ends with CRLF. */
     Answer exchange(String method, String path, String headers, String body, long patienceNanos) throws InterruptedException {
@@ -76,16 +94,20 @@ final class Transport {
 
     /** The first half of {@link #exchange}. Read the answer, or abort. */
     Exchange send(String method, String path, String headers, String body, long patienceNanos) {
-        return new Exchange(method + " " + path + " HTTP/1.1\r\n" + commonHeaders("application/json") + headers, body, patienceNanos);
+        var head = method + " " + path + " HTTP/1.1\r\n" + commonHeaders("application/json") + headers;
+        return new Exchange(path.endsWith("/renew") ? forRenewals : idle, head, body, patienceNanos);
     }
 
     /** A request whose answer is still to be read. */
     final class Exchange {
-        private final Connection connection = take();
+        private final IdleConnections pool;
+        private final Connection connection;
         private final Future<?> hangUp;
         private Exception sendFailure;
 
-        private Exchange(String head, String body, long patienceNanos) {
+        private Exchange(IdleConnections pool, String head, String body, long patienceNanos) {
+            this.pool = pool;
+            connection = take(pool);
             hangUp = Threads.TIMER.schedule(connection::close, patienceNanos, TimeUnit.NANOSECONDS);
             try {
                 connection.send(head, body);
@@ -96,7 +118,12 @@ final class Transport {
 
         /** Completes when {@link #answer} need not wait any more. */
         CompletableFuture<Void> whenAnswered() {
-            return sendFailure == null ? connection.whenReadable() : CompletableFuture.completedFuture(null);
+            try {
+                if (sendFailure == null) return connection.whenReadable();
+            } catch (UncheckedIOException noPoller) {
+                sendFailure = noPoller;
+            }
+            return CompletableFuture.completedFuture(null);
         }
 
         Answer answer() throws InterruptedException {
@@ -108,14 +135,17 @@ final class Transport {
             } catch (IOException | RuntimeException error) { // bad JSON is a RuntimeException
                 return failed(error);
             } finally {
-                boolean isKept = hangUp.cancel(false) && answer != null && connection.isReusable() && idle.offer(connection);
+                // A full sidecar would refuse every further claim on a connection on which it has refused one.
+                boolean isUsable = answer != null && (answer.error() == null || !answer.error().isOverloaded());
+                boolean isKept = hangUp.cancel(false) && isUsable && connection.isReusable()
+                    && (pool.offer(connection) || idle.offer(connection));
                 if (!isKept) connection.close();
             }
         }
 
         private Answer failed(Exception error) throws InterruptedException {
             Threads.throwIfInterrupted();
-            closeIdle();
+            idle.closeAll(); // if one connection has broken, the sidecar has probably closed all
             return new Answer(connection.wasConnected() ? NO_ANSWER : NOT_SENT, null, unreachable(error));
         }
 
@@ -127,6 +157,7 @@ final class Transport {
 
     private Answer readAnswer(Connection connection, int status) throws IOException {
         var text = connection.body();
+        hasAnswered = true;
         if (status < 300) return new Answer(status, text.isEmpty() ? Map.of() : Json.read(text), null);
         var problem = text.startsWith("{") ? Json.read(text) : Map.<String, Object>of();
         if (problem.get("code") instanceof String) return new Answer(status, null, LockException.of(problem));
@@ -146,7 +177,7 @@ final class Transport {
             if (status >= 300) throw readAnswer(connection, status).error();
         } catch (IOException | RuntimeException error) {
             Threads.throwIfInterrupted();
-            throw error instanceof LockException refusal ? refusal : unreachable(error);
+            throw unreachable(error);
         }
     }
 
@@ -178,18 +209,30 @@ final class Transport {
     }
 
     private String commonHeaders(String accept) {
-        var headers = "Host: " + host + "\r\nAccept: " + accept + "\r\nContent-Type: application/json\r\n";
-        if (tokenFile == null) return headers;
+        var headers = "Host: " + authority + "\r\nAccept: " + accept + "\r\nContent-Type: application/json\r\n";
+        // A TLS tunnel adds no header. Without one, the sidecar would take a cut stream for the death of this process.
+        if (tls != null) headers += "X-Forwarded-Proto: https\r\n";
+        if (endpoint.tokenFile() != null) readTokenFile();
+        if (apiToken == null) return headers;
+        var token = apiToken.strip();
+        if (token.chars().anyMatch(Character::isISOControl))
+            throw new LockException("unauthorized", "the API token must be one line of text, without control characters", false);
+        return headers + "Authorization: Bearer " + token + "\r\n";
+    }
+
+    /** If no file can be opened, the last token stays. */
+    private void readTokenFile() {
         try {
-            var token = Files.readString(tokenFile).strip();
-            if (token.chars().anyMatch(Character::isISOControl)) throw new IOException("it must have one line of text");
-            return headers + "Authorization: Bearer " + token + "\r\n";
+            apiToken = Files.readString(endpoint.tokenFile());
         } catch (IOException error) {
-            throw new LockException("unauthorized", "cannot read the token file: " + error, false);
+            if (!OpenFiles.areExhausted(error)) throw new LockException("unauthorized", "cannot read the token file: " + error, false);
+            if (apiToken == null) throw OpenFiles.exhausted(error);
         }
     }
 
     private LockException unreachable(Object why) {
+        if (why instanceof LockException known) return known;
+        if (OpenFiles.areExhausted(why)) return OpenFiles.exhausted(why);
         return LockException.unreachable("no answer from a sidecar at " + url + " (" + why + "): start it, or set SIDELOCK_URL");
     }
 }

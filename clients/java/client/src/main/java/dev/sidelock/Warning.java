@@ -1,6 +1,8 @@
 package dev.sidelock;
 
 import java.lang.System.Logger.Level;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 
 /** What the package logs, because no caller could be given an exception. */
 enum Warning {
@@ -8,13 +10,17 @@ enum Warning {
     NOT_DURABLE("the sidecar has no durable claims, so an outage can end the lock while its work runs; upgrade the sidecar"),
     SHORT_LEASE("a policy or the sidecar allows a shorter lease or hold than requested, so the lock can end while its work runs"),
     WORK_OUTLASTS_RELEASE("a release frees the lock while its work runs, because the work has not returned in time"),
+    RELEASE_FAILED("the work has ended in time, but the release failed; the lock ends with its lease at the latest"),
+    TOO_MANY_WAITERS("calls queue in this process, because more waiters would reach its limit on open files"),
     OUTAGE("waiting for an outage to end"),
     LOST("the lock was lost while its work runs");
 
     private static final System.Logger LOG = System.getLogger("dev.sidelock");
+    private static final long REPEAT_AFTER_NANOS = TimeUnit.MINUTES.toNanos(1);
 
     private final String text;
     private volatile boolean wasLogged;
+    private final AtomicLong silentUntil = new AtomicLong(System.nanoTime());
 
     Warning(String text) { this.text = text; }
 
@@ -25,7 +31,11 @@ enum Warning {
         log(lock, "logged only once");
     }
 
-    void log(Exception cause) { LOG.log(Level.WARNING, text + ": " + cause.getMessage()); }
+    /** Logs at most once a minute, for all calls of the process. */
+    void logRarely(String detail) {
+        long now = System.nanoTime(), due = silentUntil.get();
+        if (now - due >= 0 && silentUntil.compareAndSet(due, now + REPEAT_AFTER_NANOS)) LOG.log(Level.WARNING, text + ": " + detail);
+    }
 
     void log(Lock lock, String detail) { LOG.log(Level.WARNING, text + " " + lock.tokens().keySet() + " (" + detail + ")"); }
 }

@@ -10,13 +10,20 @@ import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.UnaryOperator;
+import javax.net.ServerSocketFactory;
+import javax.net.ssl.SSLServerSocket;
 
 /** A proxy in front of the sidecar in SIDELOCK_URL, which can change what passes. */
 final class Relay implements AutoCloseable {
-    private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
+    private final ServerSocket listener;
     private final List<Socket> sockets = new CopyOnWriteArrayList<>();
 
     Relay(UnaryOperator<String> requests, UnaryOperator<String> answers) throws IOException {
+        this(ServerSocketFactory.getDefault(), requests, answers);
+    }
+
+    Relay(ServerSocketFactory factory, UnaryOperator<String> requests, UnaryOperator<String> answers) throws IOException {
+        listener = factory.createServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
         var sidecar = URI.create(Cluster.sharedUrl());
         Threads.POOL.submit(() -> {
             while (true) {
@@ -28,7 +35,7 @@ final class Relay implements AutoCloseable {
         });
     }
 
-    String url() { return "http://127.0.0.1:" + listener.getLocalPort(); }
+    String url() { return (listener instanceof SSLServerSocket ? "https" : "http") + "://127.0.0.1:" + listener.getLocalPort(); }
 
     Client client() { return new Client(url()); }
 
@@ -48,6 +55,10 @@ final class Relay implements AutoCloseable {
 
     @Override public void close() throws IOException {
         listener.close();
+        cut();
+    }
+
+    void cut() throws IOException {
         for (var socket : sockets) socket.close();
     }
 }

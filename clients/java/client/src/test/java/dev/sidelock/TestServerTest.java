@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Scanner;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.function.Executable;
@@ -42,7 +43,9 @@ class TestServerTest {
 
                 var lock = app.lock(request);
                 assertFails("still holds " + NAME, server::assertNothingHeld);
+                var callback = lock.lost().thenRun(() -> LockSupport.parkNanos(Duration.ofMillis(50).toNanos()));
                 server.lose(NAME);
+                assertTrue(callback.isDone());
                 assertFails("claim-lost: broken", lock::check);
                 server.assertNothingHeld();
 
@@ -79,6 +82,7 @@ class TestServerTest {
             server.hold(Request.of(NAME));
             for (var waiter : waiters) new Thread(waiter).start();
             while (app.read(NAME).queueLength() < waiters.size()) Thread.sleep(5);
+            assertFails(NAME + " (waiting)", server::assertNothingHeld);
         }
         for (var waiter : waiters) assertFails("draining: the test has ended", waiter::get);
         shared.use().close();

@@ -12,19 +12,22 @@ import org.junit.jupiter.api.extension.ParameterResolver;
 /**
  * Gives each test a {@link TestServer} of its own, also as a parameter: {@code @ExtendWith(SidelockExtension.class)}. Parallel tests
  * of one JVM take turns, because a client without an address can use only one server.
+ * <p>
+ * If a server runs already, such as {@link TestServer#shared}, the tests use that one. The app then keeps its locks from test to
+ * test, and each test's holds and outage end with it.
  */
 public final class SidelockExtension implements BeforeEachCallback, AfterEachCallback, ParameterResolver {
     private static final ExtensionContext.Namespace NAMESPACE = ExtensionContext.Namespace.create(SidelockExtension.class);
     private static final Semaphore TURN = new Semaphore(1, true);
 
     /** JUnit calls this. */
-    public SidelockExtension() {}
+    public SidelockExtension() { TestServer.expect(); }
 
     @Override public void beforeEach(ExtensionContext context) throws InterruptedException {
         if (serverOf(context) != null) return; // the extension is registered twice
         TURN.acquire();
         try {
-            context.getStore(NAMESPACE).put(TestServer.class, TestServer.start());
+            context.getStore(NAMESPACE).put(TestServer.class, TestServer.forTest());
         } finally {
             if (serverOf(context) == null) TURN.release();
         }

@@ -16,7 +16,7 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  * <p>
  * ShedLock cannot tell a task that its lock is lost. So, as with its other providers, the lock stays until the task ends or
  * {@code lockAtMostFor} is over, even if the sidecar, the cluster or this process fails. {@link Lease} has the exceptions.
- * {@code lockAtLeastFor} can be up to 31 days.
+ * {@code lockAtLeastFor} can be up to 31 days. If the release after a task fails, that is logged, and the task succeeds.
  * <p>
  * For tasks with {@code @Transactional}, state {@code @EnableSchedulerLock(order = 0)}. Otherwise ShedLock may unlock before the commit.
  */
@@ -51,13 +51,14 @@ public final class SidelockLockProvider implements ExtensibleLockProvider {
             this.atLeast = atLeast;
         }
 
-        @Override protected void doUnlock() {
-            var left = atLeast.minusNanos(System.nanoTime() - since);
-            if (left.isNegative() || left.isZero() || !lease.keepFor(left)) lease.release();
-        }
+        @Override protected void doUnlock() { lease.finish(atLeast.minusNanos(System.nanoTime() - since)); }
 
         @Override protected Optional<SimpleLock> doExtend(LockConfiguration next) {
-            if (!lease.keepFor(next.getLockAtMostFor())) return Optional.empty();
+            try {
+                if (!lease.keepFor(next.getLockAtMostFor())) return Optional.empty();
+            } catch (LockException error) {
+                throw LockException.afterWork(error); // ShedLock passes it on to the caller of the task
+            }
             return Optional.of(new HeldLock(next, lease, next.getLockAtLeastFor()));
         }
     }

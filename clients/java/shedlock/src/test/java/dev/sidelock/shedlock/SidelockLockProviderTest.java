@@ -95,6 +95,16 @@ class SidelockLockProviderTest extends AbstractExtensibleLockProviderIntegration
         }
     }
 
+    @Test @Timeout(120) void a_finished_task_succeeds_without_its_sidecar(@TempDir Path folder) throws Throwable {
+        try (var cluster = new Cluster(folder)) {
+            var doomed = cluster.sidecar();
+            var executor = new DefaultLockingTaskExecutor(new SidelockLockProvider(doomed.client()));
+            var task = executor.executeWithLock(() -> doomed.process().destroyForcibly().waitFor(), lockConfig("job"));
+            assertThat(task.wasExecuted()).isTrue();
+            assertThatThrownBy(() -> doomed.client().read("job")).hasMessageStartingWith("sidecar-unreachable");
+        }
+    }
+
     @Test void the_call_site_is_that_of_the_app() throws Throwable {
         var executor = new DefaultLockingTaskExecutor(getLockProvider());
         var holders = executor.executeWithLock(() -> client.read(LOCK_NAME1).holders(), lockConfig(LOCK_NAME1)).getResult();

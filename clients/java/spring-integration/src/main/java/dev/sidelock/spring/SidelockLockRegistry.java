@@ -22,7 +22,8 @@ import org.springframework.integration.support.locks.LockRegistry;
  * lock of a dead process is free after up to one and a half times that.
  * <p>
  * If a lock is lost all the same, {@code unlock} and a further {@code lock} of the same thread throw a {@link LockException} with
- * the code {@code claim-lost}. {@link #token} returns the fencing token. There are no conditions.
+ * the code {@code claim-lost}. Any other failure of {@code unlock} is only logged, because the work is done. {@link #token} returns
+ * the fencing token. There are no conditions.
  * <p>
  * {@code unlock} frees the lock at once, also inside a transaction. So lock before the transaction begins, and unlock after its end.
  */
@@ -70,8 +71,8 @@ public final class SidelockLockRegistry implements LockRegistry {
 
     private Optional<Held> tryClaim(String name, long waitNanos) throws InterruptedException {
         var request = Request.of(name).waitFor(Duration.ofNanos(waitNanos));
-        if (ttl == null) return client.tryLock(request).map(lock -> new Held(lock, lock::release));
-        return Lease.tryRenewed(client, request, ttl).map(lease -> new Held(lease.lock(), lease::release));
+        if (ttl == null) return client.tryLock(request).map(lock -> new Held(lock, lock::close));
+        return Lease.tryRenewed(client, request, ttl).map(lease -> new Held(lease.lock(), () -> lease.finish(Duration.ZERO)));
     }
 
     /** What the threads of this process share of a lock. */

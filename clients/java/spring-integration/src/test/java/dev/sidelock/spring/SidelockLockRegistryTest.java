@@ -110,10 +110,13 @@ class SidelockLockRegistryTest {
     @Test void no_second_thread_works_when_the_sidecar_of_the_first_is_gone(@TempDir Path folder) throws Exception {
         try (var cluster = new Cluster(folder)) {
             Cluster.Sidecar doomed = cluster.sidecar(), other = cluster.sidecar();
-            new SidelockLockRegistry(doomed.client()).obtain(name).lock();
+            var lock = new SidelockLockRegistry(doomed.client(), Duration.ofHours(1)).obtain(name);
+            lock.lock();
             doomed.killAndExpire(other);
             var otherPod = new SidelockLockRegistry(other.client());
             assertFalse(otherPod.obtain(name).tryLock(), "a second thread works");
+            lock.unlock(); // the work is done, so the failure is only logged
+            assertFalse(otherPod.obtain(name).tryLock(), "the release has arrived");
         }
     }
 

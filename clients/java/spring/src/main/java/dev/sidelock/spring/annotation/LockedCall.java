@@ -3,6 +3,7 @@ package dev.sidelock.spring.annotation;
 import dev.sidelock.Block;
 import dev.sidelock.Client;
 import dev.sidelock.Lock;
+import dev.sidelock.LockException;
 import dev.sidelock.Request;
 import java.lang.reflect.UndeclaredThrowableException;
 import java.time.Duration;
@@ -89,7 +90,12 @@ final class LockedCall {
 
     /** Unlike a block, this passes on the exception of work that was asked to stop: the caller must not commit half of it. */
     private Object runAndKeep(Hold hold) throws Exception {
-        var result = proceed(hold);
+        Object result;
+        try {
+            result = proceed(hold);
+        } catch (Exception error) {
+            throw LockException.afterWork(error);
+        }
         if (hold.block() != null) result = hold.block().cover(result);
         else if (result != null) method.refuseLazy(result.getClass());
         hold.lock().checkNotLost();

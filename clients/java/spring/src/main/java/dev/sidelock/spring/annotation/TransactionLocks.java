@@ -82,7 +82,7 @@ final class TransactionLocks implements TransactionSynchronization {
             try {
                 if (hold.block() != null) hold.block().close();
             } catch (LockException error) {
-                if (error.reason == null || status != STATUS_ROLLED_BACK) failure = error;
+                if (status != STATUS_ROLLED_BACK) failure = error;
             }
         }
         if (failure != null) throw failure;

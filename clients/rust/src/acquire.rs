@@ -12,13 +12,13 @@ use crate::real_time::{sleep, timeout};
 use crate::request::millis;
 use crate::session::{random_id, Session};
 use crate::sidecar::RETRY;
-use crate::{test_servers, Lock, LockError, Request, FOREVER};
+use crate::{block, test_servers, wait_queue, Lock, LockError, Request, FOREVER};
 
 /// The sidecar's limit for `wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// After the end of the wait, until the sidecar counts as hanging.
 const SLACK: Duration = Duration::from_secs(10);
-/// How often a request is repeated because its grant is old. Near the end of a longest hold, every grant is.
+/// How often an old grant is refreshed. Near the end of a longest hold, every grant is.
 const REFRESHES_MAX: usize = 3;
 
 /// One call for a lock, which may need several requests.
@@ -29,6 +29,8 @@ pub(crate) struct Acquisition {
     body: Map<String, Value>,
     headers: String,
     wait: Duration,
+    /// See [`wait_queue::enter`].
+    queue_key: Option<String>,
     began: Instant,
     /// Whether the sidecar may have a claim that the app does not know of.
     is_in_doubt: bool,
@@ -62,6 +64,8 @@ enum Failure {
 
 impl Acquisition {
     pub(crate) fn new(session: Arc<Session>, request: Request, headers: String) -> Self {
+        let queue_key =
+            (!request.must_reach_sidecar()).then(|| session.pool.sidecar.url.clone() + &request.locks().concat());
         let Request { mut body, is_async_release, .. } = request;
         let mut has = |flag: &str| body.remove(flag) == Some(Value::Bool(true));
         let is_endless = has("queue") | has("wait_forever");
@@ -80,6 +84,7 @@ impl Acquisition {
             body,
             headers,
             wait,
+            queue_key,
             began: Instant::now(),
             is_in_doubt: false,
             outage: Outage::default(),
@@ -100,12 +105,20 @@ impl Acquisition {
     }
 
     async fn acquire(mut self) -> Result<Lock, LockError> {
+        let nested_wait = block::begin_nested_wait();
+        let _ticket = match self.wait.is_zero() {
+            true => None,
+            false => Some(wait_queue::enter(self.queue_key.take(), nested_wait.is_some(), self.wait_left()).await?),
+        };
         let mut grant = self.request_until_decided().await?;
         for _ in 0..REFRESHES_MAX {
             if !grant.is_old() {
                 break;
             }
-            grant = self.refresh_grant().await?;
+            grant = match self.refresh(grant.client_id).await {
+                Some(fresh) => fresh,
+                None => self.request_again().await?,
+            };
         }
         if grant.claim["state"] != "granted" {
             return Err(LockError::unreachable("the answer has no grant: is this a sidecar?"));
@@ -120,8 +133,23 @@ impl Acquisition {
         Ok(lock.with_async_release(self.is_async_release))
     }
 
+    /// Learns the deadline by a renewal, which a full sidecar of any release admits. A durable renewal costs a commit, so for
+    /// such a claim a read comes first.
+    async fn refresh(&self, client_id: Option<String>) -> Option<Grant> {
+        let is_safe = |claim: &Value| {
+            claim["state"] == "granted" && !duration(&claim["safe_for_ms"]).is_zero() && self.hold.loss().is_none()
+        };
+        if is_durable(&self.body) {
+            let (target, asked) = (format!("GET /v1/claims/{}", self.hold.claim_id()), Instant::now());
+            if let Some(claim) = self.session.pool.request(&target, None).await.ok().filter(is_safe) {
+                return Some(Grant { claim, asked, client_id });
+            }
+        }
+        self.renew(client_id).await.ok().filter(|grant| is_safe(&grant.claim))
+    }
+
     /// Renewals begin when the app has read the grant. If its runtime was blocked for a lease before that, it claims anew.
-    async fn refresh_grant(&mut self) -> Result<Grant, LockError> {
+    async fn request_again(&mut self) -> Result<Grant, LockError> {
         match self.request_until_decided().await {
             Err(error) if error.is_expired() => {
                 self.replace_claim();

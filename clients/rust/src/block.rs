@@ -12,6 +12,7 @@ use crate::hold::Hold;
 use crate::race::race;
 use crate::session::random_id;
 use crate::task::TaskId;
+use crate::warning::warn;
 use crate::{Client, Lock, LockError, Request};
 
 tokio::task_local! {
@@ -29,6 +30,8 @@ struct Block {
     stated_owner: Option<Value>,
     /// One nested block at a time has the owner. Futures that run beside that block do not wait for it.
     owner: Arc<Mutex<String>>,
+    /// See [`begin_nested_wait`].
+    nested_wait: Arc<Mutex<()>>,
 }
 
 impl Block {
@@ -70,6 +73,11 @@ pub(crate) fn is_inside(hold: &Hold) -> bool {
     Block::current().is_some_and(|block| block.holds(hold))
 }
 
+/// The right to skip the [`crate::wait_queue`]. One call of a block has it at a time, because a block can join thousands.
+pub(crate) fn begin_nested_wait() -> Option<OwnedMutexGuard<()>> {
+    Block::current()?.nested_wait.clone().try_lock_owned().ok()
+}
+
 pub(crate) async fn run<F: Future>(
     client: &Client,
     request: Request,
@@ -104,6 +112,7 @@ pub(crate) async fn run<F: Future>(
         locks,
         stated_owner,
         owner: Arc::new(Mutex::new(owner.clone())),
+        nested_wait: Arc::default(),
     });
     let mut unfinished = StopOnDrop((!is_durable).then_some(&lock.hold));
     let output = BLOCK.scope(block.clone(), while_held(&lock, work)).await;
@@ -117,14 +126,29 @@ pub(crate) async fn run<F: Future>(
     if !is_durable && Arc::strong_count(&lock) > 2 {
         lock.hold.stop("released");
     }
-    match is_durable && !lock.hold.is_stopped() {
-        true => lock.hold.loss().map_or(Ok(()), Err)?,
-        false => lock.free().await?,
-    }
-    if block.lend_owner().is_some_and(|last| *last == owner) {
+    let has_ended_as_planned = match is_durable && !lock.hold.is_stopped() {
+        true => lock.hold.loss().map_or(Ok(true), Err)?,
+        false => release_after_work(&lock).await?,
+    };
+    if has_ended_as_planned && block.lend_owner().is_some_and(|last| *last == owner) {
         give_back();
     }
     output
+}
+
+/// Returns whether the release has succeeded; if not, dropping the lock repeats it. An error would make the app repeat its work,
+/// so the only one is a loss that may have come before the work's end.
+async fn release_after_work(lock: &Lock) -> Result<bool, LockError> {
+    let was_lost = lock.hold.leave().is_some();
+    match lock.free().await {
+        Ok(()) => Ok(true),
+        Err(loss) if was_lost || loss.is_early_loss() => Err(loss),
+        Err(error) => {
+            let text = "the work has ended in time, but the release failed; the lock ends with its lease at the latest";
+            warn(format_args!("{text} {:?} ({error})", lock.tokens().keys()));
+            Ok(false)
+        }
+    }
 }
 
 async fn while_held<F: Future>(lock: &Arc<Lock>, work: impl FnOnce(Arc<Lock>) -> F) -> Result<F::Output, LockError> {

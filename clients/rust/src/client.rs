@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::{json, Value};
 
 use crate::acquire::Acquisition;
+use crate::api_token::ApiToken;
 use crate::hold::Hold;
 use crate::lock::{accept_renewal, renew_claim};
 use crate::session::Session;
@@ -22,6 +23,7 @@ use crate::{block, test_servers, Election, Lock, LockError, LockState, Request};
 pub struct Client {
     sidecar: Sidecar,
     has_stated_url: bool,
+    has_stated_token_file: bool,
     holder_info: bool,
     trace_context: fn(&mut HashMap<String, String>),
 }
@@ -34,14 +36,17 @@ impl Default for Client {
 
 impl Client {
     /// The sidecar at `SIDELOCK_URL`, or else at `http://127.0.0.1:5625`, with the token in the file
-    /// `SIDELOCK_API_TOKEN_FILE`, if that is set. In a test, the [`crate::testing::TestServer`].
+    /// `SIDELOCK_API_TOKEN_FILE`, or else in `SIDELOCK_API_TOKEN`. In a test, the [`crate::testing::TestServer`].
     pub fn new() -> Self {
         let url = variable("SIDELOCK_URL");
         let has_stated_url = url.as_deref().is_some_and(test_servers::has_test_set);
         let url = url.unwrap_or_else(|| "http://127.0.0.1:5625".into());
+        let token_file = variable("SIDELOCK_API_TOKEN_FILE").map(|path| ApiToken::File(path.into()));
+        let api_token = token_file.or_else(|| variable("SIDELOCK_API_TOKEN").map(ApiToken::Text));
         Self {
-            sidecar: Sidecar { url, token_file: variable("SIDELOCK_API_TOKEN_FILE").map(PathBuf::from) },
+            sidecar: Sidecar { url, api_token, ca_file: variable("SIDELOCK_API_CA_FILE").map(PathBuf::from) },
             has_stated_url,
+            has_stated_token_file: false,
             holder_info: !matches!(variable("SIDELOCK_HOLDER_INFO").as_deref(), Some("0" | "false")),
             trace_context: |_| {},
         }
@@ -51,7 +56,7 @@ impl Client {
         Self { sidecar, has_stated_url: true, ..Self::new() }
     }
 
-    /// Another address: `http://HOST:PORT` or `unix:PATH`.
+    /// Another address: `http://HOST:PORT`, `unix:PATH`, or with the feature `tls`, `https://HOST[:PORT]`.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.sidecar.url = url.into();
         self.has_stated_url = true;
@@ -61,7 +66,23 @@ impl Client {
     /// The file with the token, if the sidecar requires one. The client reads it for each request, so you can replace the
     /// token at any time.
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.sidecar.token_file = Some(path.into());
+        self.sidecar.api_token = Some(ApiToken::File(path.into()));
+        self.has_stated_token_file = true;
+        self
+    }
+
+    /// The API token itself. It takes precedence over the environment, but not over [`Self::token_file`].
+    pub fn api_token(mut self, token: impl Into<String>) -> Self {
+        if !self.has_stated_token_file {
+            self.sidecar.api_token = Some(ApiToken::Text(token.into()));
+        }
+        self
+    }
+
+    /// For an `https://` address: trusts only the PEM certificates in this file. The default is the file
+    /// `SIDELOCK_API_CA_FILE`, or else the system's roots. The certificate and the host name are always verified.
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.sidecar.ca_file = Some(path.into());
         self
     }
 
@@ -105,6 +126,9 @@ impl Client {
 
     /// Runs `work` under a lock, and releases the lock unless it is durable. If the lock is lost, the future of `work` is
     /// dropped, and the result is the loss. If nested blocks of several tasks wait for each other, one gets the error `deadlock`.
+    ///
+    /// Work that ends before the [`Lock::deadline`] succeeds, and a release that fails is logged to stderr. So a retryable error
+    /// means that the work has not begun. For errors in the work's own output, see [`LockError::after_work`].
     ///
     /// If another task releases the lock, the future is polled once more, so that work which awaits [`Lock::lost`] can return.
     /// Otherwise it is dropped, and the result is `claim-lost` with the reason `released`. The lock is freed then,

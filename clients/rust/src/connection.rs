@@ -1,4 +1,4 @@
-//! A connection to the sidecar, over TCP or a Unix socket.
+//! A connection to the sidecar, over TCP, TLS or a Unix socket.
 
 use std::fmt::Debug;
 

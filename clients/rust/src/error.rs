@@ -5,6 +5,10 @@ use std::{fmt, io};
 
 use serde_json::Value;
 
+/// A claim that ends for one of these reasons has held until its safe deadline. A lock that was broken by force has not.
+const EXPIRY_REASONS: &[&str] =
+    &["deadline-passed", "ttl-expired", "max-hold", "session-expired", "session-lost", "cluster-restored", "not-found"];
+
 /// The sidecar refused a request or did not answer, or you have lost the lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -14,7 +18,8 @@ pub struct LockError {
     pub code: String,
     /// For people.
     pub detail: String,
-    /// Whether the same request may succeed later.
+    /// Whether the same request may succeed later. If [`crate::Client::with_lock`] fails so, its work has not begun. After a
+    /// release or a renewal, this is about that call, and not about your work.
     pub retryable: bool,
     /// When, if that is known.
     pub retry_after: Option<Duration>,
@@ -26,6 +31,7 @@ pub struct LockError {
     pub trace_id: Option<Box<str>>,
     /// With `lock-held` and `wait-timeout`: a claim that holds the lock, unless access rules hide it.
     pub holder: Option<Box<ClaimSummary>>,
+    is_tls_failure: bool,
 }
 
 /// A claim and the code that has made it; see [`LockError::holder`]. The sidecar may leave out any field.
@@ -80,7 +86,21 @@ impl LockError {
             reason: None,
             trace_id: None,
             holder: None,
+            is_tls_failure: false,
         }
+    }
+
+    /// The same error, but not retryable. Use it on an error of your work, such as that of a nested call, so that your caller
+    /// does not repeat work that has begun: `client.with_lock(request, work).await?.map_err(LockError::after_work)`.
+    #[must_use]
+    pub fn after_work(self) -> Self {
+        Self { retryable: false, retry_after: None, ..self }
+    }
+
+    /// A repeat would only hide a wrong certificate or CA file.
+    #[cfg(feature = "tls")]
+    pub(crate) fn tls_failure(why: String) -> Self {
+        Self { retryable: false, is_tls_failure: true, ..Self::unreachable(why) }
     }
 
     pub(crate) fn unreachable(why: impl fmt::Display) -> Self {
@@ -88,9 +108,9 @@ impl LockError {
     }
 
     /// A response that no sidecar sends. `status` is its first line.
-    pub(crate) fn of_other_server(status: &str, sign: &str) -> Self {
+    fn of_other_server(status: &str) -> Self {
         let retryable = status.split(' ').nth(1).is_some_and(|code| code.starts_with('5'));
-        Self { retryable, ..Self::unreachable(format!("{status} {sign}: is this a sidecar?")) }
+        Self { retryable, ..Self::unreachable(format!("{status} without a problem: is this a sidecar?")) }
     }
 
     /// A loss, for mocks of a client.
@@ -106,13 +126,18 @@ impl LockError {
         self.reason.as_deref() == Some("ttl-expired")
     }
 
+    /// Whether this is a loss that may have come before the safe deadline.
+    pub(crate) fn is_early_loss(&self) -> bool {
+        self.reason.as_deref().is_some_and(|reason| !EXPIRY_REASONS.contains(&reason))
+    }
+
     pub(crate) fn is_unreachable(&self) -> bool {
         self.code == "sidecar-unreachable"
     }
 
     /// For releases and observers, which also outlast the refusal of a proxy.
     pub(crate) fn is_worth_repeating(&self) -> bool {
-        self.retryable || self.is_unreachable()
+        self.retryable || self.is_unreachable() && !self.is_tls_failure
     }
 
     /// Whether others have kept the claim from getting its locks.
@@ -124,7 +149,7 @@ impl LockError {
         let problem: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |name: &str| problem[name].as_str().unwrap_or_default();
         let error = match text("code") {
-            "" => return Self::of_other_server(status, "without a problem"),
+            "" => return Self::of_other_server(status),
             "not-found" => Self::lost("not-found"),
             "claim-lost" => Self::lost(reason(&problem)),
             code => Self {

@@ -151,6 +151,11 @@ impl Hold {
     /// Signals the work, and waits until no block runs any under the lock. False if [`BLOCK_WAIT_MAX`] has run out.
     pub(crate) async fn stop_blocks(&self, reason: &str) -> bool {
         self.stop(reason);
+        self.blocks_ended().await
+    }
+
+    /// The wait of [`Self::stop_blocks`], for a lock that is stopped or lost.
+    pub(crate) async fn blocks_ended(&self) -> bool {
         let mut changes = self.state.subscribe();
         let ended = changes.wait_for(|state| state.blocks == 0 || state.is_left);
         timeout(BLOCK_WAIT_MAX, ended).await.map(drop).is_ok()
@@ -221,7 +226,7 @@ impl Drop for BlockGuard<'_> {
     fn drop(&mut self) {
         self.0.state.send_if_modified(|state| {
             state.blocks -= 1;
-            state.stopped.is_some()
+            state.stopped.is_some() || state.lost.is_some()
         });
     }
 }

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod acquire;
+mod api_token;
 mod block;
 mod client;
 mod connection;
@@ -12,6 +13,7 @@ mod hold;
 mod keeper_thread;
 mod lock;
 mod lock_state;
+mod open_files;
 mod outage;
 mod race;
 mod real_time;
@@ -22,6 +24,10 @@ mod sidecar;
 mod task;
 mod test_servers;
 pub mod testing;
+#[cfg(feature = "tls")]
+mod tls;
+mod wait_queue;
+mod warning;
 
 pub use client::Client;
 pub use deprecated::*;

@@ -1,10 +1,8 @@
 //! Which errors a waiting call rides through, and how long it pauses between its attempts.
 
-use std::io::{self, Write};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::sidecar::locked;
+use crate::warning::RareWarning;
 use crate::LockError;
 
 /// After these refusals, the request has left no session claim behind.
@@ -30,10 +28,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Without a failure.
 const OVER_AFTER: Duration = Duration::from_secs(10);
 const WARN_AFTER: Duration = Duration::from_secs(2);
-const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// By any call of the process.
-static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
+static OUTAGE: RareWarning = RareWarning::new();
 
 pub(crate) fn is_outage(error: &LockError) -> bool {
     match error.reason.as_deref() {
@@ -64,21 +60,11 @@ impl Outage {
             _ => now,
         };
         self.first_and_last_failure = Some((began, now));
-        if now - began >= WARN_AFTER && is_warning_due(now) {
-            // `eprintln!` panics if stderr is closed.
-            writeln!(io::stderr(), "sidelock: waiting for an outage to end: {error}").ok();
+        if now - began >= WARN_AFTER {
+            OUTAGE.warn(format_args!("waiting for an outage to end: {error}"));
         }
         let random = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
         let longest = (PAUSE_MIN + (now - began) / 2).min(PAUSE_MAX);
         Some(longest.mul_f64(1.0 - random / 2.0).min(wait_left))
     }
-}
-
-fn is_warning_due(now: Instant) -> bool {
-    let mut warned_at = locked(&WARNED_AT);
-    let is_due = warned_at.is_none_or(|last| now - last >= WARN_EVERY);
-    if is_due {
-        *warned_at = Some(now);
-    }
-    is_due
 }

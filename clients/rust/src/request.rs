@@ -51,6 +51,9 @@ impl Request {
 
     /// For how long the lock outlives a broken connection, such as a restart of the sidecar. A durable lock ends so long
     /// after its last renewal. Without it: the default of the lock's policy, or 10 s.
+    ///
+    /// A long time does not let your work survive a long pause of the process: unless the lock is durable, its deadline is also
+    /// limited by the sidecar's `--session-ttl`, by default 10 s.
     pub fn ttl(self, time: Duration) -> Self {
         self.field("ttl_ms", millis(time))
     }
@@ -112,15 +115,21 @@ impl Request {
         self.body.get("durable") == Some(&Value::Bool(true))
     }
 
+    /// Whether priorities, the detection of deadlocks or an election need the waiting claim at the sidecar.
+    pub(crate) fn must_reach_sidecar(&self) -> bool {
+        self.is_candidate || self.body.contains_key("owner") || self.body.get("priority").is_some_and(|it| *it != 0)
+    }
+
     /// The locks with their modes, in a form that does not depend on how they were stated.
     pub(crate) fn locks(&self) -> Vec<String> {
-        let describe = |name: &Value, lock: &Value| {
-            json!([name, lock["mode"] == "shared", lock["limit"], lock["permits"].as_u64().unwrap_or(1)]).to_string()
+        let describe = |name: &str, lock: &Map<String, Value>| {
+            let field = |name: &str| lock.get(name).unwrap_or(&Value::Null);
+            let permits = field("permits").as_u64().unwrap_or(1);
+            format!("{} {} {permits}/{}", field(name), field("mode") == "shared", field("limit"))
         };
-        let body = Value::from(self.body.clone());
-        let mut locks = match body["locks"].as_array() {
-            Some(locks) => locks.iter().map(|lock| describe(&lock["name"], lock)).collect(),
-            None => vec![describe(&body["lock"], &body)],
+        let mut locks = match self.body.get("locks").and_then(Value::as_array) {
+            Some(locks) => locks.iter().filter_map(Value::as_object).map(|lock| describe("name", lock)).collect(),
+            None => vec![describe("lock", &self.body)],
         };
         locks.sort();
         locks

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, Mutex as AsyncMutex, Notify};
+use tokio::sync::{oneshot, Mutex as AsyncMutex, Notify, Semaphore};
 use tokio::time::timeout_at;
 
 use crate::error::end_reason;
@@ -34,6 +34,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a release is repeated that nobody waits for.
 const CLEANUP_MAX: Duration = Duration::from_secs(60);
+/// So many cancelled claims are deleted at once. Each needs a connection, and an app can cancel thousands.
+const CLEANUPS_MAX: usize = 16;
 /// How long the release of a lost lock waits for the sidecar, which has often caused the loss.
 const LOST_RELEASE_MAX: Duration = Duration::from_millis(500);
 /// The sidecar's limit.
@@ -54,6 +56,7 @@ pub(crate) struct Session {
     /// Locked while a stream is opened, and only on the keeper's thread.
     opening: AsyncMutex<()>,
     wake: Notify,
+    cleanups: Semaphore,
 }
 
 #[derive(Debug)]
@@ -130,6 +133,7 @@ impl Session {
             state,
             opening: AsyncMutex::default(),
             wake: Notify::new(),
+            cleanups: Semaphore::new(CLEANUPS_MAX),
         });
         sessions.retain(|it| it.strong_count() > 0);
         sessions.push(Arc::downgrade(&session));
@@ -298,7 +302,10 @@ impl Session {
         let (session, claim_id) = (self.clone(), hold.claim_id());
         self.unregister(&claim_id);
         let headers = if !is_unused && hold.loss().is_some() { PREFER_LOST } else { "" };
-        self.runtime.spawn(async move { session.delete(&claim_id, is_unused, headers, CLEANUP_MAX).await });
+        self.runtime.spawn(async move {
+            let _permit = if is_unused { session.cleanups.acquire().await.ok() } else { None };
+            session.delete(&claim_id, is_unused, headers, CLEANUP_MAX).await
+        });
     }
 
     /// Tries for some time, because the sidecar may be restarting. After a failure, the claim ends with its lease.

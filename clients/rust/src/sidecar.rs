@@ -1,6 +1,7 @@
 //! HTTP to the sidecar: requests on kept connections, and event streams.
 
 use std::future::Future;
+use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,28 +10,30 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
+use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::runtime::{self, Handle};
 
+use crate::api_token::ApiToken;
 use crate::connection::Connection;
 use crate::events::Events;
 use crate::real_time::timeout;
-use crate::LockError;
+use crate::{open_files, LockError};
 
 /// Until an answer begins; the sidecar holds none back for longer than 3 s.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Between two requests about one claim, at least.
 pub(crate) const RETRY: Duration = Duration::from_millis(50);
-/// Connections in use have no limit, because each waiter needs one.
+/// The connections in use are limited by [`crate::wait_queue`].
 const IDLE_CONNECTIONS_MAX: usize = 32;
 
-/// Where the sidecar listens, and the file with the token that it requires, if it does.
+/// Where the sidecar listens, and the credentials for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sidecar {
     pub(crate) url: String,
-    pub(crate) token_file: Option<PathBuf>,
+    pub(crate) api_token: Option<ApiToken>,
+    pub(crate) ca_file: Option<PathBuf>,
 }
 
 impl Sidecar {
@@ -45,33 +48,71 @@ impl Sidecar {
         }
     }
 
+    /// The host and port, if the address begins with this scheme.
+    fn authority(&self, scheme: &str) -> Option<&str> {
+        Some(self.url.strip_prefix(scheme)?.trim_end_matches('/'))
+    }
+
     fn headers(&self) -> Result<String, LockError> {
-        let mut headers = "Host: localhost\r\n".to_owned();
-        if let Some(file) = &self.token_file {
-            let unreadable = |error| LockError::new("unauthorized", format!("{}: {error}", file.display()), false);
-            let token = std::fs::read_to_string(file).map_err(unreadable)?;
-            headers += &header_line("Authorization", &format!("Bearer {}", token.trim()));
-        }
-        Ok(headers)
+        let headers = match self.authority("https://") {
+            // A TLS tunnel adds no header. Without one, the sidecar would take a cut stream for the death of this process.
+            Some(authority) => header_line("Host", authority) + "X-Forwarded-Proto: https\r\n",
+            None => header_line("Host", "localhost"),
+        };
+        Ok(headers + &self.api_token.as_ref().map(ApiToken::header).transpose()?.unwrap_or_default())
     }
 
     async fn connect(&self) -> Result<Connection, LockError> {
-        let unreachable = |error| {
-            let url = &self.url;
-            LockError::unreachable(format!("no sidecar at {url} ({error}): start it, or set SIDELOCK_URL"))
-        };
         #[cfg(unix)]
         if let Some(path) = self.url.strip_prefix("unix:") {
-            return Ok(Connection::new(Box::new(UnixStream::connect(path).await.map_err(unreachable)?)));
+            let socket = UnixStream::connect(path).await.map_err(|error| self.not_connected(&error))?;
+            return Ok(Connection::new(Box::new(socket)));
         }
-        let Some(host) = self.url.strip_prefix("http://").map(|rest| rest.trim_end_matches('/')) else {
-            let detail = format!("the sidecar's address must be http://HOST:PORT or unix:PATH, not {:?}", self.url);
+        if let Some(authority) = self.authority("http://") {
+            return Ok(Connection::new(Box::new(self.connect_tcp(authority).await?)));
+        }
+        let Some((host, port)) = self.authority("https://").and_then(https_host_and_port) else {
+            let forms = "http://HOST:PORT, https://HOST[:PORT] or unix:PATH";
+            let detail = format!("the sidecar's address must be {forms}, not {:?}", self.url);
             return Err(LockError::new("invalid-request", detail, false));
         };
-        let socket = TcpStream::connect(host).await.map_err(unreachable)?;
-        socket.set_nodelay(true)?;
-        Ok(Connection::new(Box::new(socket)))
+        // Boxed, because the state of a handshake would enlarge the future of every request.
+        Box::pin(self.connect_tls(host, port)).await
     }
+
+    async fn connect_tcp(&self, address: impl ToSocketAddrs) -> Result<TcpStream, LockError> {
+        let socket = TcpStream::connect(address).await.map_err(|error| self.not_connected(&error))?;
+        socket.set_nodelay(true)?;
+        Ok(socket)
+    }
+
+    #[cfg(feature = "tls")]
+    async fn connect_tls(&self, host: &str, port: u16) -> Result<Connection, LockError> {
+        let tls = crate::tls::Tls::trusting(self.ca_file.as_deref())?;
+        tls.handshake(host, self.connect_tcp((host, port)).await?).await
+    }
+
+    #[cfg(not(feature = "tls"))]
+    async fn connect_tls(&self, _host: &str, _port: u16) -> Result<Connection, LockError> {
+        let detail = format!("{} needs the feature `tls` of the crate sidelock-client", self.url);
+        Err(LockError::new("invalid-request", detail, false))
+    }
+
+    fn not_connected(&self, error: &io::Error) -> LockError {
+        let detail = format!("no sidecar at {} ({error}): start it, or set SIDELOCK_URL", self.url);
+        open_files::exhaustion(error).unwrap_or_else(|| LockError::unreachable(detail))
+    }
+}
+
+/// An IPv6 address loses its brackets.
+fn https_host_and_port(authority: &str) -> Option<(&str, u16)> {
+    let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok()?),
+        None => (authority, 443),
+    };
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let is_valid = !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it));
+    is_valid.then_some((host, port))
 }
 
 /// The kept connections to a sidecar.
@@ -155,24 +196,27 @@ impl Pool {
         );
         let head = Head::exchange(&mut connection, &request).await?;
         let body = head.read_body(&mut connection).await?;
-        if head.is_kept && self.is_of_this_runtime() {
+        let answer = match head.is_success() {
+            true if body.is_empty() => Ok(Value::Null),
+            true => serde_json::from_slice(&body).map_err(LockError::unreachable),
+            false => Err(LockError::of(&head.status, &body)),
+        };
+        // A full sidecar would refuse every further claim on a connection on which it has refused one.
+        let is_refused = answer.as_ref().is_err_and(|error| error.code == "overloaded");
+        if head.is_kept && !is_refused && self.is_of_this_runtime() {
             let mut idle = locked(&self.idle);
             if idle.len() < IDLE_CONNECTIONS_MAX {
                 idle.push(connection);
             }
         }
-        match head.is_success() {
-            true if body.is_empty() => Ok(Value::Null),
-            true => serde_json::from_slice(&body).map_err(LockError::unreachable),
-            false => Err(LockError::of(&head.status, &body)),
-        }
+        answer
     }
 }
 
-/// The head of an answer. The sidecar states the length of every body but a stream.
+/// The head of an answer. The sidecar states the length of every body but a stream, while a proxy may not.
 struct Head {
     status: String,
-    length: u64,
+    length: Option<u64>,
     is_chunked: bool,
     is_kept: bool,
 }
@@ -180,19 +224,22 @@ struct Head {
 impl Head {
     async fn exchange(connection: &mut Connection, request: &str) -> Result<Self, LockError> {
         connection.write_all(request.as_bytes()).await?;
-        let mut lines = connection.lines();
-        let status = lines.next_line().await?.ok_or_else(closed_early)?;
-        let mut head = Self { is_kept: status.starts_with("HTTP/1.1"), status, length: 0, is_chunked: false };
+        connection.flush().await?;
+        let status = read_line(connection).await?;
+        let length = (status.split(' ').nth(1) == Some("204")).then_some(0);
+        let mut head = Self { is_kept: status.starts_with("HTTP/1.1"), status, length, is_chunked: false };
         loop {
-            let line = lines.next_line().await?.ok_or_else(closed_early)?.to_ascii_lowercase();
+            let line = read_line(connection).await?.to_ascii_lowercase();
             match line.split_once(':').map(|(name, value)| (name, value.trim())) {
-                Some(("content-length", length)) => head.length = length.parse().map_err(LockError::unreachable)?,
+                Some(("content-length", length)) => head.length = Some(length.parse().map_err(LockError::unreachable)?),
                 Some(("connection", "close")) => head.is_kept = false,
                 Some(("transfer-encoding", _)) => head.is_chunked = true,
                 Some(_) => {}
-                None => return Ok(head),
+                None => break,
             }
         }
+        head.is_kept &= head.is_chunked || head.length.is_some();
+        Ok(head)
     }
 
     fn is_success(&self) -> bool {
@@ -200,13 +247,41 @@ impl Head {
     }
 
     async fn read_body(&self, connection: &mut Connection) -> Result<Vec<u8>, LockError> {
-        if self.is_chunked {
-            return Err(LockError::of_other_server(&self.status, "in chunks"));
-        }
         let mut body = Vec::new();
-        let length = connection.take(self.length).read_to_end(&mut body).await?;
-        (length as u64 == self.length).then_some(body).ok_or_else(closed_early)
+        match self.length {
+            _ if self.is_chunked => read_chunks(connection, &mut body).await?,
+            Some(length) => read_exactly(connection, length, &mut body).await?,
+            None => match connection.read_to_end(&mut body).await {
+                // TLS has ended without `close_notify`. If that has cut the body, it is not valid JSON.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !body.is_empty() => {}
+                read => read.map(drop)?,
+            },
+        }
+        Ok(body)
     }
+}
+
+async fn read_chunks(connection: &mut Connection, body: &mut Vec<u8>) -> Result<(), LockError> {
+    loop {
+        let header = read_line(connection).await?;
+        let size = header.split(';').next().unwrap_or_default().trim();
+        let size = u64::from_str_radix(size, 16).map_err(LockError::unreachable)?;
+        read_exactly(connection, size, body).await?;
+        // Trailers may follow the last chunk.
+        while !read_line(connection).await?.is_empty() {}
+        if size == 0 {
+            return Ok(());
+        }
+    }
+}
+
+async fn read_exactly(connection: &mut Connection, length: u64, body: &mut Vec<u8>) -> Result<(), LockError> {
+    let read = connection.take(length).read_to_end(body).await?;
+    (read as u64 == length).then_some(()).ok_or_else(closed_early)
+}
+
+async fn read_line(connection: &mut Connection) -> Result<String, LockError> {
+    connection.lines().next_line().await?.ok_or_else(closed_early)
 }
 
 fn closed_early() -> LockError {

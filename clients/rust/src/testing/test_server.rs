@@ -2,13 +2,14 @@
 
 use std::fmt::Display;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::dev_server::{open, DevServer};
 use crate::real_time::sleep;
 use crate::session::Session;
 use crate::sidecar::{segment, Sidecar, RETRY};
-use crate::{test_servers, Client, Lock, Request};
+use crate::{block, test_servers, Client, Lock, Request};
 
 const HOLD_TTL: Duration = Duration::from_secs(24 * 3600);
 /// A dropped lock is released in the background.
@@ -28,7 +29,7 @@ impl TestServer {
     /// and breaks all locks there.
     pub async fn start() -> Self {
         let (server, url) = run_blocking(DevServer::get).await;
-        let sidecar = Sidecar { url, token_file: None };
+        let sidecar = Sidecar { url, api_token: None, ca_file: None };
         test_servers::add(sidecar.clone());
         Self { sidecar, _server: server }
     }
@@ -49,16 +50,26 @@ impl TestServer {
         self.client().lock(request).await.expect("somebody else gets the lock")
     }
 
-    /// Takes a lock from all its holders: their next [`Lock::check`] fails. Panics unless the app holds the lock.
+    /// Takes a lock from all its holders: their next [`Lock::check`] fails. Returns when their blocks have dropped
+    /// their work, or after 5 seconds; a call from inside such a block does not wait. Panics unless the app holds the lock.
     pub async fn lose(&self, name: &str) {
+        // Also before the break, because a session forgets a claim as soon as it learns of the loss.
+        let mut holds = Session::all_holds(&self.sidecar);
         let tokens = self.call("POST", &format!("lose/{}", segment(name))).await;
         let tokens: Vec<u64> = tokens.lines().flat_map(str::parse).collect();
+        holds.extend(Session::all_holds(&self.sidecar));
+        holds.retain(|hold| hold.token_at_grant(name).is_some_and(|token| tokens.contains(&token)));
         // The sidecar's event would come a moment later, and for a durable claim not at all.
-        for hold in Session::all_holds(&self.sidecar) {
-            if hold.token_at_grant(name).is_some_and(|token| tokens.contains(&token)) {
-                hold.lose("broken");
-            }
+        holds.iter().for_each(|hold| hold.lose("broken"));
+        if holds.iter().any(|hold| block::is_inside(hold)) {
+            return;
         }
+        holds.sort_by_key(Arc::as_ptr);
+        holds.dedup_by_key(|hold| Arc::as_ptr(hold));
+        for hold in holds {
+            hold.blocks_ended().await;
+        }
+        tokio::task::yield_now().await; // for the tasks that await `Lock::lost`
     }
 
     /// Takes the cluster away: claims get `no-quorum`, and holders keep their locks until their deadlines.
@@ -71,7 +82,7 @@ impl TestServer {
         self.call("DELETE", "outage").await;
     }
 
-    /// Panics if the app has neither released nor dropped a lock within 2 seconds. The locks of [`Self::hold`] do not count.
+    /// Panics if the app still holds a lock, or waits for one, after 2 seconds. The locks of [`Self::hold`] do not count.
     pub async fn assert_nothing_held(&self) {
         let began = Instant::now();
         loop {

@@ -45,3 +45,13 @@ async fn an_error_of_the_crate_has_neither_trace_nor_holder() {
 fn an_error_is_too_small_for_the_lint_result_large_err() {
     assert!(size_of::<LockError>() < 128);
 }
+
+#[tokio::test]
+async fn after_work_keeps_the_code_of_a_nested_error() {
+    let server = Server::start();
+    let client = server.client();
+    let nested = client.with_lock("a", |_| client.lock("a")).await.unwrap().unwrap_err();
+    assert!(nested.retryable);
+    let error = nested.after_work();
+    assert_eq!((&*error.code, error.retryable), ("lock-held", false));
+}

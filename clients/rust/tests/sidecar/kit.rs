@@ -138,3 +138,18 @@ fn fake_lock_needs_no_server_and_no_runtime() {
     assert_eq!(lost.poll(context), Poll::Ready(LockError::lost("broken")));
     assert_eq!(pin!(lock.release()).poll(context), Poll::Ready(Err(LockError::lost("broken"))));
 }
+
+#[tokio::test]
+async fn lose_returns_when_the_block_has_dropped_its_work() {
+    let server = TestServer::start().await;
+    let (working, mut work) = tokio::sync::mpsc::unbounded_channel();
+    // Only the kit reports the loss of a durable lock at once.
+    let request = Request::new("a").durable().ttl(Duration::from_secs(3600));
+    tokio::spawn(server.client().with_lock(request, |_| async move {
+        working.send(()).unwrap();
+        working.closed().await;
+    }));
+    work.recv().await.unwrap();
+    server.lose("a").await;
+    assert!(work.is_closed());
+}

@@ -4,6 +4,7 @@
 mod closing;
 mod election;
 mod errors;
+mod https;
 mod kit;
 mod proxy;
 mod reentrant;
@@ -11,3 +12,5 @@ mod release;
 mod renewal;
 mod server;
 mod shop;
+#[cfg(target_os = "linux")]
+mod waiters;

@@ -75,3 +75,20 @@ async fn a_proxy_that_buffers_streams_is_named() {
     let error = behind_proxy(&server, Streams::Buffered).await.lock("a").await.unwrap_err();
     assert!(error.code == "sidecar-unreachable" && error.detail.contains("proxy"), "{error}");
 }
+
+#[tokio::test]
+async fn a_body_may_come_in_chunks_or_end_with_its_connection() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = Client::new().url(format!("http://{}", listener.local_addr().unwrap()));
+    let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\
+                   f;x=y\r\n{\"queue_length\"\r\n3\r\n:7}\r\n0\r\nA-Trailer: 1\r\n\r\n";
+    tokio::spawn(async move {
+        let mut app = BufReader::new(listener.accept().await.unwrap().0);
+        for response in [chunked, "HTTP/1.1 200 OK\r\n\r\n{\"queue_length\":8}"] {
+            while app.read_line(&mut String::new()).await.unwrap() > 2 {}
+            app.write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    assert_eq!(client.read("a").await.unwrap().queue_length, 7);
+    assert_eq!(client.read("a").await.unwrap().queue_length, 8);
+}

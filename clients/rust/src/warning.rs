@@ -1,0 +1,33 @@
+//! Writes to stderr what no caller could be given as an error.
+
+use std::fmt::Arguments;
+use std::io::{self, Write};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use crate::sidecar::locked;
+
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
+
+pub(crate) fn warn(text: Arguments<'_>) {
+    // `eprintln!` panics if stderr is closed.
+    writeln!(io::stderr(), "sidelock: {text}").ok();
+}
+
+/// A warning that is written at most once a minute.
+pub(crate) struct RareWarning(Mutex<Option<Instant>>);
+
+impl RareWarning {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(crate) fn warn(&self, text: Arguments<'_>) {
+        let mut warned_at = locked(&self.0);
+        if warned_at.is_none_or(|last| last.elapsed() >= REPEAT_AFTER) {
+            *warned_at = Some(Instant::now());
+            drop(warned_at);
+            warn(text);
+        }
+    }
+}

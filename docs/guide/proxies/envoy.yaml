@@ -23,7 +23,7 @@ static_resources:
                         - match: {prefix: /v1/claims/}
                           route: {cluster: sidecar, host_rewrite_literal: "127.0.0.1:5625"}
                         # Without "timeout: 0s", Envoy cuts the event streams of the client packages every 15 s.
-                        - match: {safe_regex: {regex: "/v1/(clients/.+|mode|locks/[^/]+(/events|/verify)?)"}}
+                        - match: {safe_regex: {regex: "/v1/(clients/.+|mode|policies|locks/[^/]+(/events|/verify)?)"}}
                           route: {cluster: sidecar, timeout: 0s, host_rewrite_literal: "127.0.0.1:5625"}
                 http_filters:
                   - name: router

@@ -87,6 +87,7 @@ def only_routes_of_packages_pass(configure, binary, directory):
             expect(200, call("POST", f"{lock_path(lock)}/verify", {"token": token}))
         expect(200, call("POST", "/v1/clients/k/renew", {"claims": ["first", "second"]}))
         expect(200, call("GET", "/v1/mode"))
+        expect(200, call("GET", "/v1/policies"))
         same("a read without the API token", site.proxy.status_of("GET", "/v1/locks/a%2Fb"), 401)
         # Without a sidecar, a request that the proxy forwards gets 502 or 503.
         site.sidecar.kill()

@@ -6,12 +6,12 @@ import sys
 import pytest
 
 PRELUDE = """
-import asyncio, os, threading, time
+import asyncio, os, pathlib, threading, time
 import sidelock
 from sidelock import AsyncClient, Client, _idle
 
 def resources():
-    sockets = [it for it in os.scandir("/proc/self/fd") if os.path.exists(it) and "socket" in os.path.realpath(it)]
+    sockets = [it for it in os.scandir("/proc/self/fd") if pathlib.Path(it).is_socket()]
     return len(os.listdir("/proc/self/task")), len(sockets)
 
 def until(condition):

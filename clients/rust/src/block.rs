@@ -136,7 +136,7 @@ pub(crate) async fn run<F: Future>(
     output
 }
 
-/// Returns whether the release has succeeded; if not, dropping the lock repeats it. An error would make the app repeat its work,
+/// Returns whether the release has succeeded; if not, the background repeats it. An error would make the app repeat its work,
 /// so the only one is a loss that may have come before the work's end.
 async fn release_after_work(lock: &Lock) -> Result<bool, LockError> {
     let was_lost = lock.hold.leave().is_some();
@@ -146,6 +146,7 @@ async fn release_after_work(lock: &Lock) -> Result<bool, LockError> {
         Err(error) => {
             let text = "the work has ended in time, but the release failed; the lock ends with its lease at the latest";
             warn(format_args!("{text} {:?} ({error})", lock.tokens().keys()));
+            lock.free_in_background(); // the app may keep a clone of the lock, which delays its drop
             Ok(false)
         }
     }

@@ -171,6 +171,13 @@ impl Lock {
         let Some(session) = &self.session else { return self.hold.leave().map_or(Ok(()), Err) };
         session.release(&self.hold, self.is_async_release).await
     }
+
+    /// Does nothing if the sidecar has answered a release.
+    pub(crate) fn free_in_background(&self) {
+        if let Some(session) = self.session.as_ref().filter(|_| !self.hold.is_released()) {
+            session.discard(&self.hold, false);
+        }
+    }
 }
 
 impl Drop for Lock {
@@ -181,8 +188,8 @@ impl Drop for Lock {
             session.unregister_durable(&self.hold);
         }
         // A block that is dropped owes the release that has stopped it.
-        if (!self.is_durable || self.hold.is_stopped()) && !self.hold.is_released() {
-            session.discard(&self.hold, false);
+        if !self.is_durable || self.hold.is_stopped() {
+            self.free_in_background();
         }
     }
 }

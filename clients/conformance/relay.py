@@ -59,6 +59,11 @@ class Relay:
         event = b"data: %s\n\n" % data
         self._stream.sendall(b"%x\r\n%s\r\n" % (len(event), event))
 
+    def count_requests(self, method: str) -> int:
+        """The requests for the last claim itself."""
+        start = f"{method} /v1/claims/{self.last_claim_id}".encode()
+        return sum(requests.count(start + end) for requests in self._requests.copy() for end in (b" ", b"?"))
+
     def take_preferences(self) -> set[str]:
         """The values of `Prefer` in the releases since the last call; "none" for a release without that header."""
         heads = []

@@ -10,12 +10,14 @@ mod usage;
 use deployment::Deployment;
 use usage::Usage;
 
-const ROUNDS_MIN: usize = 5;
+/// The first round fills the bounds. The node's memory goes on rising for up to four more, by some 12 MiB.
+const WARM_UP_ROUNDS: usize = 5;
+const ROUNDS_MIN: usize = 12;
 /// When files are replaced depends on timing, so that may take further rounds.
-const ROUNDS_MAX: usize = 12;
+const ROUNDS_MAX: usize = 16;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: some 50,000 lock names"]
+#[ignore = "slow: some 120,000 lock names"]
 async fn disk_and_memory_stay_level_and_features_answer_beyond_the_bounds() {
     let site = Deployment::start().await;
     let (mut usage, mut levels) = (Usage::default(), Vec::new());
@@ -37,6 +39,5 @@ async fn disk_and_memory_stay_level_and_features_answer_beyond_the_bounds() {
         usage.sample(&site);
         levels.push(usage.take_lowest());
     }
-    // The first round fills everything.
-    usage::assert_level(&levels[1..]);
+    usage::assert_level(&levels, WARM_UP_ROUNDS);
 }

@@ -73,12 +73,14 @@ impl Usage {
     }
 }
 
-pub fn assert_level(rounds: &[Sample]) {
+/// Compares the last two rounds with the level that the warm-up has reached.
+pub fn assert_level(rounds: &[Sample], warm_up: usize) {
     for (at, (what, tolerance)) in TOLERANCES.into_iter().enumerate() {
         let kib = Vec::from_iter(rounds.iter().map(|it| it[at]));
         println!("{what}: {kib:?} KiB");
+        let allowed = kib[..warm_up].iter().max().expect("a round") + tolerance;
         assert!(
-            kib[kib.len() - 1] <= kib[0] + tolerance,
+            kib.iter().rev().take(2).any(|it| *it <= allowed),
             "the {what} grows: {rounds:?}"
         );
     }

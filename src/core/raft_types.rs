@@ -43,9 +43,17 @@ pub struct CommandBatch {
     /// When the leader proposed them, in milliseconds since 1970; 0 if that is unknown.
     unix_ms: u64,
     encoded: Bytes,
-    /// The trace span of the proposal, only on the node that proposed it. It is neither stored nor sent. Weak, because
-    /// the log keeps entries in memory for long, and the span ends with the reply.
-    span: Weak<SpanHandle>,
+    /// Only on the node that proposed the batch. Weak, because the log keeps entries in memory for long, and the proposal ends
+    /// with the reply.
+    local: Weak<LocalProposal>,
+}
+
+/// The part of a proposal that is neither stored nor sent.
+#[derive(Default)]
+pub struct LocalProposal {
+    pub span: SpanHandle,
+    /// Runs on the disk thread once this node has synced the entry.
+    pub on_synced: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl PartialEq for CommandBatch {
@@ -71,20 +79,20 @@ impl CommandBatch {
             unix_ms,
             encoded: batch.encode_to_vec().into(),
             commands: Arc::new(commands),
-            span: Weak::new(),
+            local: Weak::new(),
         }
     }
 
-    pub fn with_span(self, span: &Arc<SpanHandle>) -> Self {
+    pub fn with_local(self, local: &Arc<LocalProposal>) -> Self {
         Self {
-            span: Arc::downgrade(span),
+            local: Arc::downgrade(local),
             ..self
         }
     }
 
-    /// The span of the proposal, until it is answered.
-    pub fn span(&self) -> Option<Arc<SpanHandle>> {
-        self.span.upgrade()
+    /// `None` on other nodes, and once the proposal is answered.
+    pub fn local(&self) -> Option<Arc<LocalProposal>> {
+        self.local.upgrade()
     }
 
     /// Decodes a batch from the log or from another node, and keeps its bytes.
@@ -97,7 +105,7 @@ impl CommandBatch {
             unix_ms: batch.unix_ms,
             commands: Arc::new(stored::decode_batch(batch)?),
             encoded,
-            span: Weak::new(),
+            local: Weak::new(),
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::delegation_pauses::DelegationPauses;
 use crate::delegation_rule::DelegationRule;
 use crate::history_retention::{HistoryRetention, HistoryTrimmer};
-use crate::proposals::next_entry::Proposals;
+use crate::proposals::next_entry::{EntryDelay, Proposals};
 use crate::proposals::proposal_queue::{EntryContents, ReplyReceiver};
 use crate::slow_recalls::SlowRecalls;
 use crate::table_quota::QuotaSetter;
@@ -39,7 +39,7 @@ pub struct Role {
 
 pub enum NextEntry<R> {
     Propose(EntryContents<R>),
-    /// Ask again at this time, or as soon as [`Proposals::take_wake`] is true.
+    /// Ask again at this time, after the next commit, or as soon as [`Proposals::take_wake`] is true.
     Wait(Option<Instant>),
 }
 
@@ -48,8 +48,8 @@ pub enum NextEntry<R> {
 /// - [`Self::on_reloaded`] at the start and after a snapshot, and [`Self::on_applied`] after each entry;
 /// - [`Self::tick`] once in each [`sidelock_timers::expiry_timers::TICK_INTERVAL`];
 /// - [`Self::plan`] for each step of a request about a durable claim or a key;
-/// - while it leads, [`Self::next_entry`], and [`Self::on_committed`] once that entry is applied. Only then does it ask for
-///   another entry. With two at a time, entries are smaller: that costs a tenth more CPU for each claim, and nothing gets faster.
+/// - while it leads, [`Self::next_entry`], and for each entry in order, [`Proposals::finish_entry`] and, if it was applied,
+///   [`Self::on_committed`]. Several entries can be in flight.
 ///
 /// The driver owns the [`Proposals`], and a [`SessionGate`](crate::requests::sessions::SessionGate) for each stream. So a node
 /// can queue the requests of sessions while another thread applies an entry.
@@ -161,7 +161,7 @@ impl Leader {
         Some(Command::AdvanceClock { since, ms })
     }
 
-    /// The table has applied all proposed entries, up to `log_index`. For `watched_after`, see [`Backlog::watched_after`].
+    /// The table has applied the log up to `log_index`. For `watched_after`, see [`Backlog::watched_after`].
     pub fn next_entry<R: ReplyReceiver + Default>(
         &mut self,
         now: Instant,
@@ -169,8 +169,8 @@ impl Leader {
         proposals: &mut Proposals<R>,
         watched_after: &dyn Fn(Option<LockName>, usize) -> Vec<LockName>,
     ) -> NextEntry<R> {
-        if let Some(until) = proposals.slow_disk_pause(now) {
-            return NextEntry::Wait(Some(until));
+        if let Some(EntryDelay(until)) = proposals.start_delay(now) {
+            return NextEntry::Wait(until);
         }
         if proposals.has_room_for_sweep() {
             let (sweeper, mut backlog) = self.backlog(table);
@@ -182,13 +182,13 @@ impl Leader {
             true => self.hot_locks.linger_time(now, table, added),
             false => self.hot_locks.release_linger_time(table, added),
         };
-        if let Some(until) = proposals.collect(now, linger_time) {
-            return NextEntry::Wait(Some(until));
+        if let Some(EntryDelay(until)) = proposals.collect(now, linger_time) {
+            return NextEntry::Wait(until);
         }
         // No request of the entry waits for the sweep to reach its locks.
         let freeing = self.free_locks(now, table, proposals.requested_locks());
         let deadlock = proposals.next_deadlock(table, log_index);
-        match proposals.seal(table, deadlock, self.hints(now, table), freeing) {
+        match proposals.seal(now, table, deadlock, self.hints(now, table), freeing) {
             Some(mut entry) => {
                 // Without the hint, a request that is queued already can still get its delegation.
                 let lacks_hint = !table.has(Feature::PausedDelegations);

@@ -290,6 +290,18 @@ mutants! {
     ExpiryPassesRenewal by "service an_expiry_waits_for_earlier_renewals_of_every_kind",
     /// A leader with little processor time writes entries of the full size.
     SlowLeaderFillsEntries by "service entries_shrink_while_the_leader_is_slow",
+    /// Entries overlap although commits wait for the CPU.
+    BusyLeaderOverlapsEntries by "service entries_do_not_overlap_while_commits_wait_in_queues",
+    /// An entry begins before the leader has synced the last one.
+    EntryPassesUnsynced by "service an_entry_waits_for_the_sync_of_the_last_one",
+    /// An entry begins while an expiry or a step of the sweep is in flight.
+    EntryFollowsExpiry by "service a_claim_behind_an_expiry_finds_the_lock_free",
+    /// A release is proposed although an entry in flight gives its id to another claim.
+    ReleaseIgnoresEntriesInFlight by "service a_release_waits_for_an_entry_in_flight_that_takes_its_id",
+    /// The end of a deadlock is proposed behind entries in flight.
+    DeadlockEndsBehindEntries by "service a_deadlock_ends_although_entries_are_in_flight",
+    /// A command goes on lingering although a commit has made it urgent.
+    LingersByOldTable by "service a_commit_ends_the_lingering_of_a_claim_whose_lock_it_frees",
     /// A sidecar limits and sends renewals and releases together with reads.
     RenewalsCountAsReads by "lock_manager readers_and_claims_do_not_crowd_out_renewals_and_releases",
     // Logs, files and the keys for tokens.
@@ -333,6 +345,8 @@ mutants! {
     // Claims.
     /// A stream that needs renewals keeps its claims without them.
     FrozenAppKept by "lock_manager a_stream_that_needs_renewals_keeps_its_claim_only_with_them",
+    /// Each waiter of a frozen app gets the lock for a whole lease.
+    FrozenWaitersGranted by "lock_manager a_frozen_client_blocks_a_lock_for_one_lease",
     /// The sidecar keeps a grant that arrives after its claim has stopped waiting.
     LateGrantKept by "sim",
     /// After the deadline of the session, the API still reports a claim as granted.

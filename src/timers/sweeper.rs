@@ -42,7 +42,7 @@ const CHECKED_HOLDERS_MAX: usize = 16_384;
 
 /// The state in which the backlog is found.
 pub struct Backlog<'a> {
-    /// The table after all entries that were proposed.
+    /// The table after all steps and expiries that were proposed.
     pub table: &'a Table,
     pub expiry: &'a mut ExpiryTimers,
     pub leases: &'a mut LeaseTimers,
@@ -77,7 +77,8 @@ pub struct Sweeper {
     /// The time of the first step since then.
     backlog_since: Option<Instant>,
     busy_until: Instant,
-    is_step_in_entry: bool,
+    /// When the step was chosen that is not applied yet.
+    step_at: Option<Instant>,
     /// The moving average for entries without a step.
     commit_time: Duration,
     /// Orphans, leases and lock-delays take turns in going first.
@@ -125,14 +126,15 @@ impl Sweeper {
                 (_, None) => {}
             }
         }
-        self.is_step_in_entry = selection.room < room;
+        self.step_at = (selection.room < room).then_some(now);
         selection.into_commands(now, backlog)
     }
 
     /// An entry took this long from its proposal to its replies. The time that a step has added to it is the step's work, which
     /// grows if the nodes lack CPU.
     pub fn record_commit(&mut self, now: Instant, took: Duration) {
-        if std::mem::take(&mut self.is_step_in_entry) {
+        // An entry from before the step may commit first.
+        if self.step_at.take_if(|at| took <= now.since(*at)).is_some() {
             let work = took.saturating_sub(self.commit_time);
             // The next step would wait for the commit of an entry anyway.
             let pause = (work * PAUSE_FACTOR).saturating_sub(self.commit_time);

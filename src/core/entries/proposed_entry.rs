@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use super::stream_outbox::StreamOutbox;
 use crate::raft::group::ProposeError;
+use crate::raft_types::LocalProposal;
 use crate::reports::leader_telemetry::LeaderTelemetry;
 use sidelock_leader::proposals::next_entry::distribute_replies;
 use sidelock_leader::proposals::proposal_queue::{EntryContents, ReplyReceiver};
@@ -53,15 +54,19 @@ pub struct ProposedEntry {
     receivers: Vec<ReplyTo>,
     /// See [`EntryContents::earned`].
     earned: BTreeSet<ClaimRef>,
-    /// Recorded only if one of the operations is traced.
-    pub span: Arc<SpanHandle>,
+    /// Its span is recorded only if one of the operations is traced.
+    pub local: Arc<LocalProposal>,
     pub started: Instant,
 
     command_count: usize,
 }
 
 impl ProposedEntry {
-    pub fn new(contents: EntryContents<ReplyTo>, telemetry: &LeaderTelemetry) -> Self {
+    pub fn new(
+        contents: EntryContents<ReplyTo>,
+        on_synced: Option<Box<dyn Fn() + Send + Sync>>,
+        telemetry: &LeaderTelemetry,
+    ) -> Self {
         let started = telemetry.now();
         let operations = contents.receivers.iter().filter_map(ReplyTo::operation);
         // Changes of a queue may have waited for the release that frees the lock.
@@ -69,9 +74,10 @@ impl ProposedEntry {
             .filter(|it| it.may_free_lock)
             .map(|pending| pending.arrived)
             .min();
-        telemetry.record_proposal(Some(oldest_arrival.unwrap_or(started)));
+        telemetry.record_proposal(oldest_arrival.unwrap_or(started));
+        let span = entry_span(&contents);
         Self {
-            span: Arc::new(entry_span(&contents)),
+            local: Arc::new(LocalProposal { span, on_synced }),
             command_count: contents.commands.len(),
             commands: contents.commands,
             receivers: contents.receivers,
@@ -90,7 +96,8 @@ impl ProposedEntry {
         result: Result<Vec<Reply>, ProposeError>,
         telemetry: &LeaderTelemetry,
     ) {
-        let trace_id = self.span.trace_id().unwrap_or_default();
+        telemetry.record_proposal_end();
+        let trace_id = self.local.span.trace_id().unwrap_or_default();
         let duration = telemetry.now().since(self.started);
         let metrics = telemetry.metrics();
         metrics.record_commit(self.command_count, duration, &trace_id);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{FuturesOrdered, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
@@ -15,7 +16,8 @@ use crate::raft::leadership::Slowness;
 use crate::reports::leader_telemetry::{self, LeaderTelemetry};
 use sidelock_leader::NextEntry;
 use sidelock_leader::proposals::next_entry::{Proposal, Proposals};
-use sidelock_leader::proposals::proposal_queue::SidecarKey;
+use sidelock_leader::proposals::proposal_queue::{EntryContents, SidecarKey};
+use sidelock_platform::clock::Instant;
 use sidelock_table::command::{Command, Renewal, SequencedOperation};
 use sidelock_table::id::ClaimRef;
 use sidelock_table::reply::Reply;
@@ -43,6 +45,13 @@ struct ProposerState {
     finalizes_first: bool,
     /// The Raft group has stopped, so nothing is accepted any more.
     closed: bool,
+}
+
+/// An entry that was applied, or has failed.
+struct WrittenEntry {
+    entry: ProposedEntry,
+    result: Result<Vec<Reply>, ProposeError>,
+    collect_time: Duration,
 }
 
 /// The stream on which a request has arrived.
@@ -186,13 +195,15 @@ impl Proposer {
         loop {
             let serving = leadership.borrow_and_update().serving;
             self.0.telemetry.set_serving(serving);
-            // This drops the entry that is being written. Its outcome is unknown, and sidecars safely send its operations again.
+            // This drops the entries in flight. Their outcome is unknown, and sidecars safely send their operations again.
             let has_stopped = tokio::select! {
                 biased;
                 changed = leadership.wait_for(|it| it.serving != serving) => changed.is_err(),
                 () = self.propose_entries(&group), if serving => false,
                 () = self.reject_commands(&group), if !serving => false,
             };
+            self.lock().proposals.abandon_entries();
+            self.0.telemetry.abandon_proposals();
             if has_stopped {
                 break;
             }
@@ -208,6 +219,7 @@ impl Proposer {
         let (dispatcher, telemetry) = (&self.0.dispatcher, &self.0.telemetry);
         let leadership = group.leadership();
         let watched_after = |after, count| dispatcher.watchers().locks_after(after, count);
+        let mut in_flight = FuturesOrdered::new();
         loop {
             let has_slow_disk = matches!(leadership.borrow().slowness, Some(Slowness::Disk(_)));
             let (next, now) = group.applied_table().read(|table, index| {
@@ -217,33 +229,58 @@ impl Proposer {
                 let next = leader.next_entry(now, (table, index), proposals, &watched_after);
                 (next, now)
             });
-            match next {
+            let until = match next {
                 NextEntry::Propose(contents) => {
-                    let entry = ProposedEntry::new(contents, telemetry);
-                    let collect_time = entry.started.since(now);
-                    self.write_entry(group, entry, collect_time).await;
+                    in_flight.push_back(self.write_entry(group, contents, now));
+                    None
                 }
-                NextEntry::Wait(Some(until)) => {
-                    drop(timeout(until.since(now), self.wait_for_commands()).await)
+                NextEntry::Wait(until) => until,
+            };
+            let woken = async {
+                match until {
+                    Some(until) => drop(timeout(until.since(now), self.wait_for_commands()).await),
+                    None => self.wait_for_commands().await,
                 }
-                NextEntry::Wait(None) => self.wait_for_commands().await,
+            };
+            tokio::select! {
+                biased;
+                Some(written) = in_flight.next() => self.finish_entry(written),
+                () = woken => {}
             }
         }
     }
 
-    /// If this is dropped early, the receivers of the replies learn that the outcome is unknown.
-    async fn write_entry(
+    /// If the future is dropped, the receivers of the replies learn that the outcome is unknown.
+    fn write_entry(
         &self,
         group: &RaftGroup,
-        mut entry: ProposedEntry,
-        collect_time: Duration,
-    ) {
+        contents: EntryContents<ReplyTo>,
+        collected_from: Instant,
+    ) -> impl Future<Output = WrittenEntry> {
+        let on_synced = contents.awaited_sync.map(|number| {
+            let proposer = self.clone();
+            Box::new(move || proposer.with_proposals(|it| it.record_sync(number))) as _
+        });
+        let mut entry = ProposedEntry::new(contents, on_synced, &self.0.telemetry);
+        async move {
+            let commands = std::mem::take(&mut entry.commands);
+            WrittenEntry {
+                result: group.propose_with(commands, &entry.local).await,
+                collect_time: entry.started.since(collected_from),
+                entry,
+            }
+        }
+    }
+
+    fn finish_entry(&self, written: WrittenEntry) {
         let (dispatcher, telemetry) = (&self.0.dispatcher, &self.0.telemetry);
-        let commands = std::mem::take(&mut entry.commands);
-        let result = group.propose_traced(commands, &entry.span).await;
-        let now = telemetry.now();
-        let (count, took) = (entry.request_count(), now.since(entry.started));
-        self.lock().proposals.record_write_time(took);
+        let WrittenEntry {
+            entry,
+            result,
+            collect_time,
+        } = written;
+        let (now, count) = (telemetry.now(), entry.request_count());
+        self.lock().proposals.finish_entry(now, result.is_ok());
         if result.is_err() {
             return entry.send_replies(result, telemetry);
         }

@@ -27,7 +27,8 @@ use super::read_confirmation::{Deposed, HeartbeatNetwork, ReadConfirmer};
 use super::timed_network::TimedNetwork;
 use super::traffic::RaftTraffic;
 use crate::raft_types::{
-    CommandBatch, LogId, Member, Membership, StoredMembership, TypeConfig, Vote, node_id_of,
+    CommandBatch, LocalProposal, LogId, Member, Membership, StoredMembership, TypeConfig, Vote,
+    node_id_of,
 };
 use crate::storage::data_dir::Storage;
 use crate::storage::error::StorageError;
@@ -39,7 +40,6 @@ use sidelock_platform::clock::SharedClock;
 use sidelock_table::command::Command;
 use sidelock_table::duration::millis;
 use sidelock_table::reply::Reply;
-use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_wire::v1;
 
 /// If an entry is not applied within this time, the outcome of the proposal counts as unknown.
@@ -345,17 +345,17 @@ impl RaftGroup {
     /// # Errors
     /// See [`ProposeError`]. Only `NotLeader` means that nothing has happened.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Vec<Reply>, ProposeError> {
-        self.propose_traced(commands, &Arc::default()).await
+        self.propose_with(commands, &Arc::default()).await
     }
 
-    /// Like [`RaftGroup::propose`], traced below a span.
+    /// Like [`RaftGroup::propose`], with a span and a report of the sync.
     ///
     /// # Errors
     /// See [`RaftGroup::propose`].
-    pub async fn propose_traced(
+    pub async fn propose_with(
         &self,
         mut commands: Vec<Command>,
-        span: &Arc<SpanHandle>,
+        local: &Arc<LocalProposal>,
     ) -> Result<Vec<Reply>, ProposeError> {
         if let Err(fatal) = &self.0.raft.metrics().borrow_watched().running_state {
             return Err(ProposeError::Stopped(fatal_reason(fatal)));
@@ -369,8 +369,8 @@ impl RaftGroup {
             command.remove_newer_fields(version);
         }
         let count = commands.len();
-        let _commit_span = span.child("raft.commit", None);
-        let batch = CommandBatch::proposed_at(self.0.clock.unix_ms(), commands).with_span(span);
+        let _commit_span = local.span.child("raft.commit", None);
+        let batch = CommandBatch::proposed_at(self.0.clock.unix_ms(), commands).with_local(local);
         let _waiting = self.0.commit_times.start();
         let response = match timeout(PROPOSE_TIMEOUT, self.write(batch)).await {
             Err(_elapsed) => return Err(ProposeError::UnknownOutcome),

@@ -2,7 +2,7 @@
 //! reports them.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -53,8 +53,8 @@ struct LeaderTelemetryState {
     recalled_since: BTreeMap<ClaimRef, Instant>,
     /// History up to this revision is recorded.
     recorded_revision: Revision,
-    /// Arrival of the first release in the proposed entry.
-    oldest_arrival: Option<Instant>,
+    /// Arrival of the first release in each entry in flight, oldest entry first.
+    oldest_arrivals: VecDeque<Instant>,
 }
 
 impl LeaderTelemetry {
@@ -129,7 +129,6 @@ impl LeaderTelemetry {
             std::mem::take(&mut state.operation_spans),
         );
         state.recalled_since.clear();
-        state.oldest_arrival = None;
         // Freeing many waits takes long, and Raft's thread may need this lock.
         drop(state);
         drop(old);
@@ -152,8 +151,17 @@ impl LeaderTelemetry {
     }
 
     /// An entry is being proposed. `oldest_arrival` is the arrival of its first release.
-    pub fn record_proposal(&self, oldest_arrival: Option<Instant>) {
-        self.state().oldest_arrival = oldest_arrival;
+    pub fn record_proposal(&self, oldest_arrival: Instant) {
+        self.state().oldest_arrivals.push_back(oldest_arrival);
+    }
+
+    /// The oldest entry in flight was applied, or has failed.
+    pub fn record_proposal_end(&self) {
+        self.state().oldest_arrivals.pop_front();
+    }
+
+    pub fn abandon_proposals(&self) {
+        self.state().oldest_arrivals.clear();
     }
 
     /// An operation of a sidecar has got its reply.
@@ -333,7 +341,10 @@ impl LeaderTelemetry {
             .metrics
             .record_wait(entry.now.since(since), &exemplar);
         // The lock became free when the release arrived, but not before the claim was queued.
-        let free_since = state.oldest_arrival.unwrap_or(since).max(since);
+        let free_since = state
+            .oldest_arrivals
+            .front()
+            .map_or(since, |it| since.max(*it));
         self.0
             .metrics
             .record_handover(entry.now.since(free_since), &exemplar);

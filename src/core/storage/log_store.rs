@@ -5,11 +5,11 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
-use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 
 use super::durable_writer::WriteBudget;
@@ -21,7 +21,7 @@ use super::open_disk::OpenDisk;
 use super::stored_messages::{decode_message, put_message, read_message};
 use super::vote_sync::VoteSync;
 use crate::raft_codec;
-use crate::raft_types::{LogEntry, LogId, TypeConfig, Vote};
+use crate::raft_types::{LocalProposal, LogEntry, LogId, TypeConfig, Vote};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::storage_engine::{Keyspace, SyncCallback, WriteBatch};
 use sidelock_wire::{disk, v1};
@@ -156,7 +156,7 @@ impl LogStore {
     async fn queue_append(
         &self,
         batch: WriteBatch,
-        callback: IOFlushed<TypeConfig>,
+        waiter: Option<SyncCallback>,
     ) -> io::Result<u64> {
         let reserved = self.0.budget.reserve(&batch).await;
         let number = {
@@ -169,19 +169,38 @@ impl LogStore {
             written_appends.store(number, Ordering::Release);
             drop(reserved);
         };
-        let waiter = acknowledge_when_durable(callback);
         self.0.disk.writer.write_then(batch, on_written, waiter)?;
         Ok(number)
     }
 }
 
 /// An entry is acknowledged only after its fsync.
-fn acknowledge_when_durable(callback: IOFlushed<TypeConfig>) -> Option<SyncCallback> {
+fn acknowledge_when_durable(
+    callback: IOFlushed<TypeConfig>,
+    proposal: Option<Weak<LocalProposal>>,
+) -> Option<SyncCallback> {
     if mutants::is_active(Mutant::EntryUnsynced) {
         callback.io_completed(Ok(()));
         return None;
     }
-    Some(Box::new(move |result| callback.io_completed(result)))
+    Some(Box::new(move |result| {
+        let proposal = proposal.filter(|_| result.is_ok());
+        callback.io_completed(result);
+        if let Some(proposal) = proposal.and_then(|it| it.upgrade())
+            && let Some(report) = &proposal.on_synced
+        {
+            report();
+        }
+    }))
+}
+
+/// The proposer waits for the sync of at most one entry.
+fn proposal_awaiting_sync(entry: &LogEntry) -> Option<Weak<LocalProposal>> {
+    let EntryPayload::Normal(batch) = &entry.payload else {
+        return None;
+    };
+    let proposal = batch.local().filter(|it| it.on_synced.is_some())?;
+    Some(Arc::downgrade(&proposal))
 }
 
 impl LogStoreState {
@@ -282,8 +301,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 state.committed_is_unsaved = false;
             }
         }
+        let proposal = written.iter().find_map(|it| proposal_awaiting_sync(&it.0));
+        let waiter = acknowledge_when_durable(callback, proposal);
         // Queued before the entries can be read and applied, so that state follows its entries on the disk.
-        let number = self.queue_append(batch, callback).await?;
+        let number = self.queue_append(batch, waiter).await?;
         let mut has_gap = false;
         {
             let mut state = self.0.state.lock();

@@ -351,10 +351,10 @@ fn apply_span(entry: &LogEntry) -> SpanHandle {
     let EntryPayload::Normal(batch) = &entry.payload else {
         return SpanHandle::default();
     };
-    let Some(proposal) = batch.span() else {
+    let Some(proposal) = batch.local() else {
         return SpanHandle::default();
     };
-    let span = proposal.child("lock.apply", None);
+    let span = proposal.span.child("lock.apply", None);
     span.set_integer(names::LOCK_ENTRY_INDEX, entry.log_id.index);
     span
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use super::pipeline::Pipeline;
 use super::proposal_queue::{EntryContents, taken_ids};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::Table;
@@ -11,7 +12,13 @@ use sidelock_table::command::Command;
 /// A give-back of this attempt ends nothing, because sidecars draw all 64 bits of an attempt at random.
 pub(crate) const UNUSED_ATTEMPT: u64 = u64::MAX;
 
-/// `table` has applied all earlier entries. If the id has passed on there, the release only reads the new claim. Otherwise the
+/// Whether an entry in flight can pass the id of one of these releases to another claim.
+pub(super) fn depend_on(commands: &[Command], in_flight: &Pipeline) -> bool {
+    let is_at_risk = |command: &Command| matches!(command, Command::ReleaseDurable(it) if it.checked_claim.is_some() && in_flight.takes_id(&it.id));
+    commands.iter().any(is_at_risk) && !mutants::is_active(Mutant::ReleaseIgnoresEntriesInFlight)
+}
+
+/// `table` has all earlier requests for the ids. If the id has passed on there, the release only reads the new claim. Otherwise the
 /// release goes before the entry's requests for that id.
 pub(super) fn bind_to_checked_claims<R>(entry: &mut EntryContents<R>, table: &Table) {
     let mut taken = BTreeSet::new();

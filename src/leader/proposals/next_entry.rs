@@ -1,13 +1,14 @@
-//! Batches commands into log entries. While one entry is being written, the next commands are collected; they form the next
-//! entry. An entry waits only for the release of a hot lock, if the disks are slow, or if it has nothing but early renewals
-//! and asynchronous releases.
+//! Batches commands into log entries. Commands are collected until the [`Pipeline`] lets the next entry begin. Beyond that, an
+//! entry waits only for the release of a hot lock, if the disks are slow, or if it has nothing but early renewals and
+//! asynchronous releases.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::checked_releases;
 use super::entry_limit::EntryLimit;
-use super::proposal_queue::{EntryContents, ProposalQueue, ReplyReceiver, SidecarKey};
+use super::pipeline::Pipeline;
+use super::proposal_queue::{EntryContents, EntryNumber, ProposalQueue, ReplyReceiver, SidecarKey};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
@@ -52,6 +53,9 @@ pub enum RenewalPace {
     Batched,
 }
 
+/// The next entry is not ready. See [`crate::NextEntry::Wait`].
+pub(crate) struct EntryDelay(pub(crate) Option<Instant>);
+
 /// Everything that waits for the log. `R` gets the reply to a command; its default value drops the reply.
 #[derive(Default)]
 pub struct Proposals<R> {
@@ -59,6 +63,9 @@ pub struct Proposals<R> {
     /// The commands that have left the queue, and wait for further ones until `linger_until`.
     entry: EntryContents<R>,
     linger_until: Option<Instant>,
+    /// So many commands of `entry` are known to be able to wait.
+    lingering: usize,
+    pipeline: Pipeline,
     /// Something is due besides asynchronous releases.
     is_awaited: bool,
     entry_limit: EntryLimit,
@@ -106,8 +113,8 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
 
     /// Ends the wait of the asynchronous releases.
     pub fn flush_releases(&mut self) {
-        if !self.is_awaited && (self.linger_until.is_some() || self.has_due_commands()) {
-            self.is_awaited = true;
+        if !self.is_awaited && self.has_work() {
+            (self.is_awaited, self.lingering) = (true, 0);
             self.linger_until = self.linger_until.map(|_| Instant::default());
         }
         self.needs_wake = true;
@@ -129,7 +136,7 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
 
     /// Whether something has become due since the last call. The driver then asks the leader for the next entry.
     pub fn take_wake(&mut self) -> bool {
-        std::mem::take(&mut self.needs_wake)
+        std::mem::take(&mut self.needs_wake) && !self.pipeline.is_blocked()
     }
 
     /// See [`EntryLimit::record`].
@@ -137,8 +144,24 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         self.entry_limit.record(request_count, work);
     }
 
-    /// An entry has committed or failed this long after its proposal.
-    pub fn record_write_time(&mut self, took: Duration) {
+    /// The leader's own disk has this entry.
+    pub fn record_sync(&mut self, entry: EntryNumber) {
+        self.pipeline.record_sync(entry);
+        self.needs_wake |= self.has_work();
+    }
+
+    /// The driver has stopped following the entries in flight, because the leadership has changed.
+    pub fn abandon_entries(&mut self) {
+        self.pipeline.reset();
+    }
+
+    /// The oldest entry in flight was applied, or has failed. The driver then asks the leader for the next entry.
+    pub fn finish_entry(&mut self, now: Instant, has_committed: bool) {
+        let took = self.pipeline.finish(now, has_committed);
+        // The entry may have freed a lock that a lingering command asks for, or queued a waiter that needs a lingering release.
+        if !mutants::is_active(Mutant::LingersByOldTable) {
+            self.lingering = 0;
+        }
         self.was_commit_quick =
             took < SLOW_DISK_PAUSE && !mutants::is_active(Mutant::RecoveredDisksThrottled);
     }
@@ -146,7 +169,7 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
     /// Drops all commands, because this node does not lead.
     pub fn take_receivers(&mut self) -> impl Iterator<Item = R> + use<R> {
         let mut all = std::mem::take(self);
-        self.entry_limit = all.entry_limit;
+        (self.entry_limit, self.pipeline) = (all.entry_limit, all.pipeline);
         let queued = all.queue.take_receivers();
         all.entry.receivers.into_iter().chain(queued)
     }
@@ -175,8 +198,22 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         self.are_renewals_due || self.queue.has_commands()
     }
 
-    /// The end of the pause before this entry, if that is still to come.
-    pub(crate) fn slow_disk_pause(&mut self, now: Instant) -> Option<Instant> {
+    fn has_work(&self) -> bool {
+        !self.entry.commands.is_empty() || self.has_due_commands()
+    }
+
+    /// `None` if the next entry may begin.
+    pub(crate) fn start_delay(&mut self, now: Instant) -> Option<EntryDelay> {
+        // The end of a deadlock has an effect only right behind the entries that the leader has applied.
+        let has_deadlock =
+            !self.deadlocks.is_empty() && !mutants::is_active(Mutant::DeadlockEndsBehindEntries);
+        if has_deadlock || self.has_slow_disk {
+            self.pipeline.drain();
+        }
+        let start = self.pipeline.next_start(now);
+        if start != Some(now) {
+            return Some(EntryDelay(start.filter(|_| self.has_work())));
+        }
         let until =
             *self
                 .pause_until
@@ -184,34 +221,43 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
                     true => now + SLOW_DISK_PAUSE,
                     false => now,
                 });
-        (now < until).then_some(until)
+        (now < until).then_some(EntryDelay(Some(until)))
     }
 
     /// An entry gets at most one step of the sweep, and only after the last step has left the queue.
     pub(crate) fn has_room_for_sweep(&self) -> bool {
-        self.linger_until.is_none() && !self.queue.has_timer_commands()
+        self.entry.commands.is_empty() && !self.queue.has_timer_commands()
     }
 
-    /// Moves queued commands into the entry. If all its commands can wait, returns until when.
+    /// Moves queued commands into the entry. `None` if the entry is ready.
     pub(crate) fn collect(
         &mut self,
         now: Instant,
         linger_time: impl FnOnce(&[Command]) -> Option<Duration>,
-    ) -> Option<Instant> {
-        let (known, room) = (self.entry.commands.len(), self.entry_limit.commands_max());
-        if known == 0 && !self.has_due_commands() {
+    ) -> Option<EntryDelay> {
+        if !self.has_work() {
             return None;
         }
+        let room = self.entry_limit.commands_max();
         let entry = &mut self.entry;
         let room_left = room.saturating_sub(entry.receivers.len());
         self.queue.fill_entry(entry, room_left);
         self.are_renewals_due = self.queue.has_renewals();
+        let added = &entry.commands[self.lingering..];
+        if !self.pipeline.is_empty() && checked_releases::depend_on(added, &self.pipeline) {
+            self.pipeline.drain();
+            return Some(EntryDelay(None));
+        }
         if entry.commands.is_empty() || !entry.is_under_half(room) || !self.deadlocks.is_empty() {
             return None;
         }
-        let end = now + linger_time(&entry.commands[known..])?;
+        let end = now + linger_time(added)?;
+        self.lingering = entry.commands.len();
+        if !self.pipeline.is_empty() {
+            return Some(EntryDelay(None));
+        }
         self.linger_until = Some(self.linger_until.map_or(end, |it| it.min(end)));
-        self.linger_until.filter(|until| now < *until)
+        (Some(now) < self.linger_until).then_some(EntryDelay(self.linger_until))
     }
 
     pub(crate) fn requested_locks(&self) -> impl Iterator<Item = &LockName> {
@@ -230,12 +276,13 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
     /// Puts the arguments, in their order, before the collected commands. `None` if there is nothing to propose.
     pub(crate) fn seal(
         &mut self,
+        now: Instant,
         table: &Table,
         deadlock: Option<Command>,
         hints: Option<Command>,
         freeing: Vec<Command>,
     ) -> Option<EntryContents<R>> {
-        (self.linger_until, self.pause_until) = (None, None);
+        (self.linger_until, self.lingering, self.pause_until) = (None, 0, None);
         self.is_awaited &= self.has_due_commands();
         let mut entry = std::mem::take(&mut self.entry);
         if deadlock.is_none() && entry.commands.is_empty() {
@@ -245,6 +292,9 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         for command in freeing.into_iter().chain(hints).chain(deadlock) {
             self.queue.insert_early(&mut entry, command, R::default());
         }
+        entry.awaited_sync = self
+            .pipeline
+            .begin(now, &entry, self.entry_limit.commands_max());
         Some(entry)
     }
 }

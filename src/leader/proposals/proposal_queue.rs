@@ -34,6 +34,10 @@ pub trait ReplyReceiver {
     fn is_waiting(&self) -> bool;
 }
 
+/// Names an entry in the report of its sync.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct EntryNumber(pub(super) u64);
+
 /// The commands of a log entry.
 #[derive(Debug)]
 pub struct EntryContents<R> {
@@ -42,6 +46,8 @@ pub struct EntryContents<R> {
     pub receivers: Vec<R>,
     /// The claims whose sidecars should ask for the delegation of their lock next time (rule S22).
     pub earned: BTreeSet<ClaimRef>,
+    /// Set if the next entry waits for `Proposals::record_sync` with this number.
+    pub awaited_sync: Option<EntryNumber>,
     bytes: usize,
 }
 
@@ -356,6 +362,7 @@ impl<R> Default for EntryContents<R> {
             commands: Vec::new(),
             receivers: Vec::new(),
             earned: BTreeSet::new(),
+            awaited_sync: None,
             bytes: 0,
         }
     }

@@ -76,6 +76,7 @@ const OCCASIONAL: &[&str] = &[
     "expired_claims",
     "jeopardy_steps",
     "read_only_steps",
+    "steps_with_three_entries_in_flight",
 ];
 
 /// Events that must happen in a fleet.

@@ -47,8 +47,10 @@ impl World {
     /// A random delay in microseconds between two endpoints, which [`crate::faults::Faults`] explains.
     fn delay(&mut self, from: usize, to: usize) -> u64 {
         let slow = self.faults.is_slow(self.now_us, from, to);
+        let is_steady = self.has_steady_links && from.max(to) < self.nodes.len();
+        let least = if is_steady { 12_000 } else { 200 };
         self.rng
-            .random_range(200..if slow { 600_000 } else { 15_000 })
+            .random_range(least..if slow { 600_000 } else { 15_000 })
     }
 
     /// Calls to an earlier disk of a node reach its present one, which refuses them.

@@ -54,6 +54,8 @@ pub struct World {
     pub rng: StdRng,
     /// Whether the sidecars tolerate the drift of all clocks.
     pub clocks_in_bounds: bool,
+    /// Links between nodes have a steady delay, as across zones. Only then do log entries overlap often.
+    pub has_steady_links: bool,
     pub nodes: Vec<Node>,
     /// This many of the first nodes form the cluster.
     pub founders: usize,
@@ -145,6 +147,7 @@ impl World {
             now_us,
             steps: 0,
             clocks_in_bounds,
+            has_steady_links: seed % 3 == 2,
             nodes,
             founders: 3,
             operator: Operator::default(),
@@ -267,6 +270,9 @@ impl World {
             );
             self.kill(node, 500_000);
         }
+        let is_pipelining = leadership::entries_in_flight(&self.nodes[node]) > 2;
+        self.coverage
+            .add("steps_with_three_entries_in_flight", is_pipelining.into());
         let checked = votes::check(&self.nodes[node]).and(leadership::check(&self.nodes[node]));
         checked.unwrap_or_else(|broken| panic!("at {now}: {broken}"));
         self.possible_voters.record(&self.nodes[node]);

@@ -1,7 +1,7 @@
 //! Stands in for Raft: commits the entries of the real leader after a delay, and applies them to one table. Checks that no
 //! session expires earlier than its TTL after its last renewal.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use rand::Rng;
@@ -28,6 +28,8 @@ pub struct Log {
     pub proposals: Proposals<Receiver>,
     /// Without it, most commits take no time, and some take up to 200 ms.
     pub commit_ms: Option<u64>,
+    /// Added to each commit, as across zones. Entries then overlap.
+    pub round_trip_ms: u64,
     /// The checks after each entry are quadratic in the length of a queue.
     pub skips_checks: bool,
     /// As a leader before 0.6.0, which delegates a lock to every sidecar that asks. Recalls are then much more frequent.
@@ -36,7 +38,8 @@ pub struct Log {
     pub earned: BTreeSet<ClaimRef>,
     pub counts: LogCounts,
     index: u64,
-    proposed: Option<ProposedEntry>,
+    /// Oldest first.
+    proposed: VecDeque<ProposedEntry>,
     next_wake: Option<Instant>,
     next_tick: Instant,
 }
@@ -51,6 +54,7 @@ pub struct LogCounts {
 struct ProposedEntry {
     contents: EntryContents<Receiver>,
     proposed_at: Instant,
+    synced_at: u64,
     commits_at: u64,
 }
 
@@ -97,7 +101,16 @@ impl World {
     fn propose(&mut self) {
         let (now, log) = (at(self.now), &mut self.log);
         let is_due = log.next_wake.is_some_and(|it| it <= now);
-        if log.proposed.is_some() || !log.proposals.take_wake() && !is_due {
+        for entry in log
+            .proposed
+            .iter_mut()
+            .filter(|it| it.synced_at <= self.now)
+        {
+            if let Some(number) = entry.contents.awaited_sync.take() {
+                log.proposals.record_sync(number);
+            }
+        }
+        if !log.proposals.take_wake() && !is_due {
             return;
         }
         let (table, no_watchers) = ((&self.table, log.index), &|_, _| Vec::new());
@@ -115,29 +128,40 @@ impl World {
                     .unwrap_or_else(|| match self.rng.random_range(0..20) {
                         0 => self.rng.random_range(0..200),
                         _ => 0,
-                    });
-                log.next_wake = Some(now);
-                log.proposed = Some(ProposedEntry {
+                    })
+                    + log.round_trip_ms;
+                log.next_wake = None;
+                self.coverage.overlaps += u64::from(!log.proposed.is_empty());
+                log.proposed.push_back(ProposedEntry {
                     contents,
                     proposed_at: now,
+                    synced_at: self.now + delay / 3,
                     commits_at: self.now + delay,
                 });
             }
         }
     }
 
-    /// Returns whether an entry was due.
+    /// Returns whether an entry was due. As on a node, the events of a later entry can overtake the replies to an earlier one.
     pub fn commit(&mut self) -> bool {
-        let Some(entry) = self.log.proposed.take_if(|it| it.commits_at <= self.now) else {
-            return false;
-        };
-        let replies = self.apply_entry(&entry.contents.commands);
-        self.leader.on_committed(at(self.now), entry.proposed_at);
-        self.log.earned = entry.contents.earned;
-        distribute_replies(entry.contents.receivers, replies, |receiver, reply| {
-            self.send_reply(receiver, reply, entry.proposed_at)
-        });
-        true
+        let mut applied = Vec::new();
+        while let Some(entry) = self
+            .log
+            .proposed
+            .pop_front_if(|it| it.commits_at <= self.now)
+        {
+            applied.push((self.apply_entry(&entry.contents.commands), entry));
+        }
+        let (now, was_due) = (at(self.now), !applied.is_empty());
+        for (replies, entry) in applied {
+            self.log.proposals.finish_entry(now, true);
+            self.leader.on_committed(now, entry.proposed_at);
+            (self.log.earned, self.log.next_wake) = (entry.contents.earned, Some(now));
+            distribute_replies(entry.contents.receivers, replies, |receiver, reply| {
+                self.send_reply(receiver, reply, entry.proposed_at)
+            });
+        }
+        was_due
     }
 
     /// Applies the command of an operator.
@@ -210,12 +234,15 @@ impl World {
         }
     }
 
-    /// Elects another leader. All streams end, the last entry may be lost, and the timers start again.
+    /// Elects another leader. All streams end, the last entries may be lost, and the timers start again.
     pub fn elect(&mut self) {
         self.term += 1;
         (0..PODS).for_each(|pod| self.cut(pod));
         self.log.proposals = Proposals::default();
-        if let Some(entry) = self.log.proposed.take().filter(|_| self.rng.random()) {
+        for entry in std::mem::take(&mut self.log.proposed) {
+            if !self.rng.random::<bool>() {
+                break;
+            }
             self.apply_entry(&entry.contents.commands);
         }
         self.leader.on_reloaded(at(self.now), &self.table);

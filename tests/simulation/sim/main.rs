@@ -38,7 +38,7 @@ const ACTIONS: u32 = 600;
 const SEEDS: u64 = 12;
 
 fn run(seed: u64) -> World {
-    run_world(World::new(seed))
+    run_world(World::new(seed), seed)
 }
 
 /// Durable claims and Redis keys compete with the claims of sessions.
@@ -46,10 +46,13 @@ fn run_all_kinds(seed: u64) -> World {
     let mut world = World::new(seed);
     world.durable.is_enabled = true;
     world.apply(&Command::SetTableVersion(NEWEST));
-    run_world(world)
+    run_world(world, seed)
 }
 
-fn run_world(mut world: World) -> World {
+fn run_world(mut world: World, seed: u64) -> World {
+    if seed % 3 == 1 {
+        world.log.round_trip_ms = 6 * STEP_MS;
+    }
     world.log.delegates_freely = world.rng.random_ratio(2, 3);
     for pod in 0..PODS {
         world.connect(pod);
@@ -102,7 +105,8 @@ fn sidecars_never_grant_incompatible_claims_and_serve_all_waiters() {
         .min(all.cuts)
         .min(all.pauses)
         .min(all.stalls)
-        .min(all.slow);
+        .min(all.slow)
+        .min(all.overlaps);
     assert!(
         seeds < SEEDS || all.local > seeds && all.recalls > seeds && rare >= seeds / 4,
         "{all}"

@@ -72,6 +72,8 @@ pub struct Coverage {
     pub slow: u64,
     pub pauses: u64,
     pub stalls: u64,
+    /// Entries that began while another was in flight.
+    pub overlaps: u64,
 }
 
 impl Coverage {
@@ -88,6 +90,7 @@ impl Coverage {
         self.slow += other.slow;
         self.pauses += other.pauses;
         self.stalls += other.stalls;
+        self.overlaps += other.overlaps;
     }
 }
 
@@ -95,7 +98,7 @@ impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "grants={} local={} permits={} recalls={} lost={} inherited={} elections={} cuts={} slow={} pauses={} stalls={}",
+            "grants={} local={} permits={} recalls={} lost={} inherited={} elections={} cuts={} slow={} pauses={} stalls={} overlaps={}",
             self.grants,
             self.local,
             self.permits,
@@ -106,7 +109,8 @@ impl fmt::Display for Coverage {
             self.cuts,
             self.slow,
             self.pauses,
-            self.stalls
+            self.stalls,
+            self.overlaps
         )
     }
 }

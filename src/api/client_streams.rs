@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,7 +14,9 @@ use crate::responses::claims::has_ended;
 use crate::stream_connection::StreamConnection;
 use sidelock_config::limits;
 use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
-use sidelock_sidecar::service::{Binding, ClaimError, ClaimView, Sidecar, Unavailable};
+use sidelock_sidecar::service::{
+    Binding, ClaimError, ClaimView, ClientNumber, Sidecar, Unavailable,
+};
 use sidelock_table::id::ClaimId;
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -59,8 +62,13 @@ impl ClientStreams {
         id: &str,
         sidecar: Arc<dyn Sidecar>,
         connection: StreamConnection,
-        binding: Binding,
+        needs_renewals: bool,
     ) -> Result<OpenStream, Problem> {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let binding = match needs_renewals {
+            true => Binding::NeedsRenewals(ClientNumber(COUNT.fetch_add(1, Ordering::Relaxed))),
+            false => Binding::KeepsAlive,
+        };
         let mut clients = self.0.lock();
         let Entry::Vacant(entry) = clients.entry(id.to_owned()) else {
             let detail = "this client id already has a stream; use a new id for each connection";
@@ -90,6 +98,21 @@ impl ClientStreams {
 }
 
 impl StreamClient {
+    /// `None` if the open stream alone keeps its claims.
+    pub(crate) fn renewing_number(&self) -> Option<ClientNumber> {
+        match self.binding {
+            Binding::NeedsRenewals(number) => Some(number),
+            Binding::KeepsAlive => None,
+        }
+    }
+
+    pub(crate) fn has_claim(&self, id: &ClaimId) -> bool {
+        self.claims
+            .lock()
+            .as_ref()
+            .is_some_and(|it| it.contains_key(id))
+    }
+
     /// Binds a claim, unless the client has it already. The claim is known to be live at `revision`.
     pub(crate) fn bind(self: &Arc<Self>, id: &ClaimId, revision: u64) -> Result<(), ClaimError> {
         let mut claims = self.claims.lock();
@@ -122,7 +145,7 @@ impl StreamClient {
     /// Binds a claim, and starts its lease anew unless the client has abandoned it.
     pub(crate) fn renew(self: &Arc<Self>, id: &ClaimId) -> Result<(), ClaimError> {
         self.bind(id, 0)?;
-        if self.binding == Binding::NeedsRenewals {
+        if self.renewing_number().is_some() {
             self.sidecar.extend_bound_lease(id);
         }
         Ok(())

@@ -17,6 +17,7 @@ use super::context::AppState;
 use super::metrics;
 use super::origin::check_origin;
 use super::responses::mode::{SIDELOCK_MODE, mode_value};
+use super::serve::repeats_bound_claim;
 use super::spans::RequestTrace;
 use sidelock_http::request::accept::{accept_quality, accepts_by_name};
 use sidelock_http::route::ResponseFormat;
@@ -140,7 +141,11 @@ where
 
 impl RouteLayer {
     fn check_request(&self, request: &Request, has_token: bool) -> Result<(), Problem> {
-        check_admitted(request)?;
+        if let Err(problem) = check_admitted(request)
+            && !repeats_bound_claim(&self.state.clients, request)
+        {
+            return Err(problem);
+        }
         if !self.is_public {
             check_origin(&self.state.config.allowed_hosts, request)?;
         }

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::Method;
+use axum::extract::Request;
+use axum::http::{Method, Uri};
 use tokio_util::sync::CancellationToken;
 
+use crate::client_streams::ClientStreams;
 use sidelock_config::limits;
 use sidelock_http::server::{Listener, Server, ServerLimits};
 use sidelock_platform::memory_budget::MemoryBudget;
+use sidelock_table::id::ClaimId;
 use sidelock_views::problem::{Problem, ProblemCode};
 
 const LIMITS: ServerLimits = ServerLimits {
@@ -49,21 +52,44 @@ pub async fn serve(
     tokio::join!(server.serve(listeners), close);
 }
 
-/// Probes, renewals and releases: callers that wait must not cost a holder its claim.
-fn fits_reserve(method: &Method, path: &str) -> bool {
-    let (is_claim, is_client) = (
-        path.starts_with("/v1/claims/"),
-        path.starts_with("/v1/clients/"),
-    );
-    match *method {
-        Method::DELETE if is_claim => true,
-        Method::POST if is_claim || is_client => path.ends_with("/renew"),
-        _ => matches!(path, "/livez" | "/readyz" | "/metrics"),
-    }
+/// Probes, and all that a holder must send: callers that wait must not cost a holder its claim.
+fn fits_reserve(method: &Method, uri: &Uri) -> bool {
+    let mut parts = uri
+        .path()
+        .strip_prefix("/v1/")
+        .unwrap_or_default()
+        .split('/');
+    let (collection, name, action) = (parts.next(), parts.next(), parts.next());
+    match (method.as_str(), collection.filter(|_| name.is_some()), action) {
+// With a query, the read would wait.
+("GET", Some("claims"), None) => uri.query().is_none(),
+("DELETE", Some("claims"), None)
+| ("POST", Some("claims" | "clients"), Some("renew"))
+| ("POST", Some("locks"), Some("verify"))
+// A client cannot renew without a stream. If the reserve needs the connection back, the claims keep their leases.
+| ("GET", Some("clients"), Some("events")) => true,
+_ => matches!(uri.path(), "/livez" | "/readyz" | "/metrics"),
+}
+}
+
+/// Such a request fits the reserve too. The package for Rust before 0.6.0 sends it to learn its deadline after a wait.
+pub(crate) fn repeats_bound_claim(clients: &ClientStreams, request: &Request) -> bool {
+    let uri = request.uri();
+    let client = uri
+        .query()
+        .and_then(|it| clients.get(it.strip_prefix("client=")?).ok());
+    let id = uri
+        .path()
+        .strip_prefix("/v1/claims/")
+        .and_then(|it| ClaimId::parse(it).ok());
+    request.method() == Method::PUT
+        && client
+            .zip(id)
+            .is_some_and(|(client, id)| client.has_claim(&id))
 }
 
 fn connections_exhausted() -> Problem {
     let detail = "all connections that this sidecar's memory budget and its limit of open files allow are in use, \
-         so only renewals, releases, /livez, /readyz and /metrics are answered; try again later";
+         so only the requests of holders, /livez, /readyz and /metrics are answered; try again later";
     Problem::new(ProblemCode::Overloaded, detail).with_retry_after(Duration::from_secs(1))
 }

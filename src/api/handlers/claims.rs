@@ -79,6 +79,10 @@ pub(crate) async fn put_claim(
         .map(|client| state.clients.get(client_id(client)?))
         .transpose()?;
     claim.is_resumable = client.is_some() && !claim.queue;
+    claim.client = client
+        .as_ref()
+        .and_then(|it| it.renewing_number())
+        .filter(|_| !claim.is_durable);
     let answer = submit_claim(&state, id, claim, &trace).await?;
     if let Some(client) = client {
         bind_to_client(&client, &answer)?;

@@ -22,7 +22,7 @@ use sidelock_http::event_stream::json_event;
 use sidelock_http::json::{OK, json_response};
 use sidelock_http::request::body::read_body;
 use sidelock_http::request::query::path_name;
-use sidelock_sidecar::service::{Binding, ClaimError};
+use sidelock_sidecar::service::ClaimError;
 use sidelock_views::problem::Problem;
 
 /// Open the stream of a client
@@ -32,7 +32,7 @@ use sidelock_views::problem::Problem;
 /// their `ttl_ms`: open a stream with a new id, and bind them with `renewClient`.
 ///
 /// With `Prefer: require-renewals`, a claim also expires if `renewClient` has not named it for its `ttl_ms`. A frozen app then
-/// loses its locks.
+/// loses its locks. The client's waiting claims for those locks end too, with the reason `ttl-expired`, unless they are durable.
 ///
 /// The first event is `open`. When a bound claim ends, an event with the name of its state follows: `lost`, `expired`,
 /// `revoked`, `released` or `cancelled`. Its data is a `Claim`. The stream has a comment every 2 s.
@@ -55,13 +55,13 @@ pub(crate) async fn stream_client_events(
     QueryParams::parse(request.uri(), &[])?;
     let connection = StreamConnection::of(&request);
     let shutdown = connection.shutdown_token();
-    let binding = match prefers_renewals(request.headers()) {
-        true => Binding::NeedsRenewals,
-        false => Binding::KeepsAlive,
-    };
-    let stream = state
-        .clients
-        .open(client_id(&id)?, state.sidecar.clone(), connection, binding)?;
+    let needs_renewals = prefers_renewals(request.headers());
+    let stream = state.clients.open(
+        client_id(&id)?,
+        state.sidecar.clone(),
+        connection,
+        needs_renewals,
+    )?;
     let ends = unfold(stream, |mut stream| async move {
         let view = stream.next_end().await?;
         let event = json_event(view.state.as_str(), &ClaimBody::from(&*view));
@@ -69,7 +69,7 @@ pub(crate) async fn stream_client_events(
     });
     let events = iter([json_event("open", &json!({ "client_id": id }))]).chain(ends);
     let mut response = event_stream_response(state.sidecar.clone(), events, shutdown);
-    if binding == Binding::NeedsRenewals {
+    if needs_renewals {
         response.headers_mut().extend([RENEWALS_APPLIED]);
     }
     Ok(response)

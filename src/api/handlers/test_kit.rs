@@ -149,15 +149,23 @@ async fn lose(State(kit): State<Arc<TestKit>>, uri: Uri) -> Result<String, Probl
     Ok(tokens.join("\n"))
 }
 
-/// The locks that the app has not released, separated by commas. The table would also list those in their minimum hold.
+/// The locks that the app has not released or still waits for, separated by commas. A standby of an election may wait for ever.
+/// The table would also list the locks in their minimum hold.
 async fn list_held(State(kit): State<Arc<TestKit>>) -> Result<String, Problem> {
     let mut names = BTreeSet::new();
     for claim in kit.live_claims() {
-        if claim.owner.as_str() != OTHER_OWNER && kit.holds(&claim).await? {
-            names.extend(claim.locks.iter().map(|it| it.name.to_string()));
-        }
+        let note = match claim.tokens.is_empty() {
+            _ if claim.owner.as_str() == OTHER_OWNER => continue,
+            true if !claim.is_candidate => " (waiting)",
+            false if kit.holds(&claim).await? => "",
+            _ => continue,
+        };
+        let locks = claim
+            .locks
+            .iter()
+            .filter(|it| it.name.as_str() != TURN_LOCK);
+        names.extend(locks.map(|it| format!("{}{note}", it.name)));
     }
-    names.remove(TURN_LOCK);
     Ok(Vec::from_iter(names).join(", "))
 }
 

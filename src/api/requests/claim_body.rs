@@ -206,6 +206,7 @@ pub(crate) fn parse_claim(bytes: &[u8], is_candidate: bool) -> Result<ClaimReque
         is_durable,
         is_resumable: false,
         has_new_id: false,
+        client: None,
         app: parse_app(request.app.unwrap_or_default().value, is_candidate)?,
     })
 }

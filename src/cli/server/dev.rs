@@ -77,6 +77,10 @@ pub struct Args {
     #[arg(long, value_name = "TIME", env = "SIDELOCK_DRAIN_TIMEOUT", default_value = "20s",
           value_parser = duration::parse)]
     drain_timeout: Duration,
+    /// Lease of the sidecar with the cluster, 1s to 5m. To keep a lock at a breakpoint, raise both this and the lock's TTL
+    #[arg(long, value_name = "TIME", env = "SIDELOCK_SESSION_TTL", default_value = "10s",
+          value_parser = duration::parse_session_ttl)]
+    session_ttl: Duration,
     /// Stop when stdin closes, as with Ctrl-C. The server then ends with the test process that has started it
     #[arg(long, env = "SIDELOCK_STOP_WITH_STDIN", value_parser = BoolishValueParser::new())]
     stop_with_stdin: bool,
@@ -135,6 +139,7 @@ pub async fn run(args: Args) -> CommandResult {
         serves_test_kits: true,
         ..driver::Config::new(vec![node.grpc_addr().to_string()], "dev".to_owned())
     };
+    config.lock_manager.session_ttl = args.session_ttl;
     config.lock_manager.memory = MemoryArgs::default().start_budget(2);
     let sidecar = FleetSidecar::start(config, Arc::new(BootClock), None);
     let sidecar = sidecar.map_err(|error| Failure::new(FAILED, error))?;
@@ -203,6 +208,7 @@ async fn run_cluster(args: Args, signals: ShutdownSignals) -> CommandResult {
         socket: args.socket,
         redis: args.redis,
         data_dir: data_dir.path().to_owned(),
+        session_ttl: args.session_ttl,
         drain_timeout: args.drain_timeout,
         log_options,
     };

@@ -74,6 +74,7 @@ pub struct Config {
     pub redis: Option<ListenAddress>,
     /// Has a directory for each process.
     pub data_dir: PathBuf,
+    pub session_ttl: Duration,
     /// How long sidecars wait for their apps after SIGTERM.
     pub drain_timeout: Duration,
     pub log_options: LogOptions,
@@ -199,6 +200,10 @@ impl Cluster {
                 .arg(format!(
                     "--drain-timeout={}",
                     config.drain_timeout.as_secs_f64()
+                ))
+                .arg(format!(
+                    "--session-ttl={}ms",
+                    config.session_ttl.as_millis()
                 ))
                 .arg("--state-dir")
                 .arg(config.data_dir.join(&member.name));

@@ -142,7 +142,7 @@ impl Server {
         let client = Arc::new(ClientConnection::new(self.closing.clone(), is_local, peer));
         let socket = MonitoredSocket::new(socket, client.clone(), self.limits, &self.memory);
         let service = service_fn(|request: hyper::Request<Incoming>| {
-            let is_urgent = (self.limits.fits_reserve)(request.method(), request.uri().path());
+            let is_urgent = (self.limits.fits_reserve)(request.method(), request.uri());
             let guards = (client.begin_request(is_urgent), slot.mark_busy());
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(client.clone());

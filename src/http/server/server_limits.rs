@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
+use axum::http::{Method, Uri};
 
 use sidelock_views::problem::Problem;
 
@@ -22,8 +22,8 @@ pub struct ServerLimits {
     pub keepalive: bool,
     /// How long requests may continue after a shutdown has started.
     pub shutdown_grace: Duration,
-    /// Whether a request with this method and path is answered even if all normal connections are in use. Probes are.
-    pub fits_reserve: fn(&Method, &str) -> bool,
+    /// Whether a request with this method and URI is answered even if all normal connections are in use. Probes are.
+    pub fits_reserve: fn(&Method, &Uri) -> bool,
     /// The response for all other requests in that case.
     pub connections_exhausted: fn() -> Problem,
 }

@@ -50,7 +50,7 @@ const LIMITS: ServerLimits = ServerLimits {
     check_interval: Duration::from_secs(1),
     keepalive: false,
     shutdown_grace: Duration::from_secs(4),
-    fits_reserve: |_, path| matches!(path, "/livez" | "/readyz"),
+    fits_reserve: |_, uri| matches!(uri.path(), "/livez" | "/readyz"),
     connections_exhausted,
 };
 

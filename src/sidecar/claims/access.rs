@@ -97,6 +97,9 @@ impl Claims {
                 claim.callers.add(caller);
             }
         });
+        if let Some(client) = request.client {
+            self.set_client(key, client);
+        }
         Ok(outcome)
     }
 
@@ -155,6 +158,9 @@ impl Claims {
     /// The claim ends with an open stream.
     pub fn bind_stream(&mut self, key: ClaimKey, binding: Binding) {
         self.change(key, |claim| claim.bindings.add(binding));
+        if let Binding::NeedsRenewals(client) = binding {
+            self.set_client(key, client);
+        }
     }
 
     /// Starts the lease of a bound claim anew. This needs no record: a later process gives such a claim its whole lease.

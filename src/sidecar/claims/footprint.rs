@@ -6,6 +6,8 @@ use sidelock_table::id::ClaimId;
 /// The claim, its request, its timer and its entries in the indexes.
 const CLAIM_BYTES: usize = 900;
 const LOCK_BYTES: usize = 48;
+/// For each lock of a claim with a client.
+const CLIENT_INDEX_BYTES: usize = 64;
 const METADATA_ENTRY_BYTES: usize = 128;
 /// The lease, and its entries in further indexes.
 const DURABLE_BYTES: usize = 384;
@@ -42,6 +44,7 @@ pub fn claim_bytes(
         is_durable,
         is_resumable,
         has_new_id: _,
+        client,
         app,
     } = request;
     let names = locks.iter().map(|it| it.name.as_str().len() + 16);
@@ -55,7 +58,7 @@ pub fn claim_bytes(
     let has_record = is_saved && (!is_durable || *queue || *is_resumable);
     CLAIM_BYTES
         + text_bytes(record, has_record)
-        + locks.len() * LOCK_BYTES
+        + locks.len() * (LOCK_BYTES + client.map_or(0, |_| CLIENT_INDEX_BYTES))
         + metadata.len() * METADATA_ENTRY_BYTES
         + usize::from(*is_durable) * DURABLE_BYTES
         + usize::from(trace.traceparent.is_some()) * SPAN_BYTES

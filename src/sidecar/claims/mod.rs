@@ -3,6 +3,7 @@
 pub mod access;
 pub mod blockers;
 pub mod claim;
+mod client_waiters;
 pub mod ended_ids;
 pub mod endings;
 pub mod footprint;

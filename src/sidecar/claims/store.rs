@@ -6,13 +6,14 @@ use std::ops::Bound;
 use smallvec::SmallVec;
 
 use super::claim::Claim;
+use super::client_waiters::ClientWaiters;
 use super::footprint::{claim_bytes, text_bytes};
 use super::parts::lease::ClaimLease;
 use super::tombstones::Tombstones;
 use crate::ids::{CallerId, ClaimKey};
 use crate::recovery::claim_record::save_claim;
 use crate::recovery::record::SavedRecord;
-use crate::service::{ClaimEventKind, ClaimRequest, LeaveNotice, TraceContext};
+use crate::service::{ClaimEventKind, ClaimRequest, ClientNumber, LeaveNotice, TraceContext};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
@@ -30,6 +31,7 @@ pub struct Claims {
     keys_by_shown_id: BTreeMap<ClaimId, ClaimKey>,
     /// Live claims of each owner that a request has named.
     keys_by_owner: BTreeSet<(OwnerId, ClaimKey)>,
+    client_waiters: ClientWaiters,
     /// Claims that the cluster knows, by their number there.
     keys_by_seq: BTreeMap<Seq, ClaimKey>,
     /// One timer for each claim that has a timeout.
@@ -75,6 +77,7 @@ impl Claims {
             keys_by_secret_id: BTreeMap::new(),
             keys_by_shown_id: BTreeMap::new(),
             keys_by_owner: BTreeSet::new(),
+            client_waiters: ClientWaiters::default(),
             keys_by_seq: BTreeMap::new(),
             timers: BTreeSet::new(),
             tombstones: Tombstones::new(memory, hash_key),
@@ -100,7 +103,7 @@ impl Claims {
         text_bytes(value.map_or(0, str::len), self.unsaved.is_enabled)
     }
 
-    /// The value of a claim that waits has changed.
+    /// The value or the client of a claim has changed.
     pub(super) fn recharge(&mut self, key: ClaimKey) {
         let bytes = self.get(key).map_or(0, |claim| self.bytes_of(claim));
         if let Some(claim) = self.by_key.get_mut(&key) {
@@ -224,6 +227,28 @@ impl Claims {
         !mutants::is_active(Mutant::OwnerHasTwoHere) && self.of_owner(request).next().is_some()
     }
 
+    /// Live claims of this claim's client that want one of its locks. Each is returned only once for each lock.
+    pub fn take_client_waiters(&mut self, key: ClaimKey) -> BTreeSet<ClaimKey> {
+        let claim = self.by_key.get(&key);
+        claim
+            .map(|it| self.client_waiters.take_like(&it.request))
+            .unwrap_or_default()
+    }
+
+    /// The app uses a claim through this stream from now on.
+    pub(super) fn set_client(&mut self, key: ClaimKey, client: ClientNumber) {
+        if let Some(claim) = self.by_key.get_mut(&key)
+            && claim.request.client != Some(client)
+        {
+            self.client_waiters.remove(key, &claim.request);
+            claim.request.client = Some(client);
+            if claim.is_waiting() {
+                self.client_waiters.insert(key, &claim.request);
+            }
+            self.recharge(key);
+        }
+    }
+
     /// Whether a claim prefers waiting to a refusal.
     pub fn would_wait(&self, key: ClaimKey) -> bool {
         self.get(key).is_some_and(Claim::would_wait)
@@ -271,6 +296,9 @@ impl Claims {
         let key = ClaimKey(self.last_key);
         if let Some(owner) = claim.request.owner.clone().filter(|_| !claim.has_ended()) {
             self.keys_by_owner.insert((owner, key));
+        }
+        if claim.is_waiting() {
+            self.client_waiters.insert(key, &claim.request);
         }
         if let Some(seq) = claim.seq() {
             self.keys_by_seq.insert(seq, key);
@@ -539,8 +567,11 @@ impl Claims {
     }
 
     fn remove_from_owner(&mut self, key: ClaimKey) {
-        let claim = self.by_key.get(&key);
-        if let Some(owner) = claim.and_then(|claim| claim.request.owner.clone()) {
+        let Some(claim) = self.by_key.get(&key) else {
+            return;
+        };
+        self.client_waiters.remove(key, &claim.request);
+        if let Some(owner) = claim.request.owner.clone() {
             self.keys_by_owner.remove(&(owner, key));
         }
     }

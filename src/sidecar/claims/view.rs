@@ -35,6 +35,7 @@ pub fn claim_view(
         granted_locally: claim.placement.granted_locally(),
         replayed: false,
         is_durable: claim.is_durable(),
+        is_candidate: claim.request.is_candidate(),
         is_id_free: claim.outcome().is_some_and(|it| !it.id_used_up),
         leave_notice: claim.leave_notice.as_deref().cloned(),
         consents: None,

@@ -259,6 +259,7 @@ fn decode_claim(claim: state::Claim) -> Option<SavedClaim> {
             is_durable: false,
             waiters_max: None,
             has_new_id: false,
+            client: None,
         },
         ttl: Duration::from_millis(claim.ttl_ms),
         queue: claim.queue,

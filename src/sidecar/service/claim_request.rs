@@ -43,6 +43,8 @@ pub struct ClaimRequest {
     pub is_resumable: bool,
     /// The sidecar has made the claim id for this request, so no cluster can know it.
     pub has_new_id: bool,
+    /// The stream that must renew the claim once it holds. Not saved, because no stream survives a restart.
+    pub client: Option<ClientNumber>,
     pub app: Option<Arc<AppInfo>>,
 }
 
@@ -121,6 +123,7 @@ impl ClaimRequest {
             is_durable,
             is_resumable: _,
             has_new_id: _,
+            client: _,
             app: _,
         } = self;
         let has_same_ttl = *ttl == other.ttl || *is_default_ttl && other.is_default_ttl;
@@ -142,8 +145,12 @@ pub enum Binding {
     /// The claim needs no renewal.
     KeepsAlive,
     /// The lease runs out unless the client extends it, so a frozen app loses the claim.
-    NeedsRenewals,
+    NeedsRenewals(ClientNumber),
 }
+
+/// Tells apart the client streams that one sidecar process has served.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientNumber(pub u64);
 
 /// The trace of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

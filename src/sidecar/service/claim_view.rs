@@ -39,6 +39,8 @@ pub struct ClaimView {
     pub replayed: bool,
     /// See [`ClaimRequest::is_durable`].
     pub is_durable: bool,
+    /// See [`ClaimRequest::is_candidate`].
+    pub is_candidate: bool,
     /// Whether the claim has ended, and a later one may have its id.
     pub is_id_free: bool,
     /// Set while the claim awaits consent: how many validators must agree, and who has agreed.

@@ -9,7 +9,7 @@ mod interface;
 mod read_result;
 mod status;
 
-pub use claim_request::{Binding, ClaimRequest, Sampling, TraceContext};
+pub use claim_request::{Binding, ClaimRequest, ClientNumber, Sampling, TraceContext};
 pub use claim_view::{
     ClaimAnswer, ClaimEvent, ClaimEventKind, ClaimView, LeaveNotice, QueueEntry, ReleaseAnswer,
 };

@@ -1,10 +1,11 @@
 //! One stream for all claims of a client, and requests that a client interrupts.
 
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
 
 use crate::claims::{delete, get, put, until_queued, until_state};
 use crate::events::{EVENTS, Stream};
-use crate::support::{Cluster, Served};
+use crate::support::{Cluster, Served, request};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -212,4 +213,54 @@ async fn only_durable_claims_last_longer_than_a_day() {
     put(&served, "e", json!({"lock": "d"}))
         .await
         .problem(409, "lock-held");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_sidecar_answers_all_that_a_holder_must_send() {
+    let cluster = Cluster::start().await;
+    let served = Served::with_sockets(cluster.driver.clone(), Default::default(), 16).await;
+    let observer = cluster.serve().await;
+    let _stream = open(&served, "k").await;
+    let held = json!({"lock": "a", "ttl_ms": DAY_MS});
+    take(&served, "a?client=k", held.clone()).await;
+    // With the stream, the waiters take all eight connections. One that meets a closing connection is refused, and tries again.
+    let mut waiting = Vec::new();
+    while waiting.len() < 7 {
+        let claim = request(
+            "POST",
+            "/v1/claims",
+            "",
+            r#"{"lock":"a","wait_ms":3600000}"#,
+        );
+        let (mut socket, mut byte) = (served.connect().await, [0]);
+        socket.write_all(claim.as_bytes()).await.expect("it reads");
+        tokio::select! {
+            _ = until_queued(&observer, "a", waiting.len() as u64 + 1) => waiting.push(socket),
+            _ = socket.peek(&mut byte) => {}
+        }
+    }
+    put(&served, "new?client=k", held.clone())
+        .await
+        .problem(429, "overloaded");
+    for path in ["/v1/claims", "/v1/claims/a?wait_ms=1000"] {
+        served
+            .send("GET", path, "")
+            .await
+            .problem(429, "overloaded");
+    }
+
+    assert_eq!(get(&served, "/v1/claims/a").await["state"], "granted");
+    let repeated = put(&served, "a?client=k", held).await;
+    let token = format!(
+        r#"{{"token": {}}}"#,
+        repeated.header("sidelock-token").expect("a grant")
+    );
+    assert_eq!(
+        served
+            .send("POST", "/v1/locks/a/verify", &token)
+            .await
+            .status,
+        200
+    );
+    open(&served, "next").await;
 }

@@ -245,8 +245,9 @@ fn a_repeated_request_must_state_the_same_longest_hold_also_after_a_restart() {
 fn a_restart_never_shortens_the_extended_lease_of_a_bound_claim() {
     let mut bench = open_persistent();
     bench.claim_granted("c", request("a"), 5);
-    let bound =
-        bench.step(|manager, now| manager.bind_stream(now, &id("c"), Binding::NeedsRenewals));
+    let bound = bench.step(|manager, now| {
+        manager.bind_stream(now, &id("c"), Binding::NeedsRenewals(Default::default()))
+    });
     bound.expect("it holds");
     bench.pass_renewed(9_000);
     bench.step(|manager, now| manager.extend_bound_lease(now, &id("c")));

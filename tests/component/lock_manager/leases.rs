@@ -142,7 +142,7 @@ fn assert_expires_after(bench: &mut Bench, time_ms: u64) {
 
 #[test]
 fn a_stream_that_needs_renewals_keeps_its_claim_only_with_them() {
-    let mut bench = bound(&[Binding::NeedsRenewals]);
+    let mut bench = bound(&[Binding::NeedsRenewals(Default::default())]);
     let revision = bench.view("c").revision;
     for _ in 0..3 {
         bench.pass_renewed(9_000);
@@ -156,8 +156,15 @@ fn a_stream_that_needs_renewals_keeps_its_claim_only_with_them() {
 
 #[test]
 fn a_claim_ends_if_its_app_closes_a_stream_that_needs_renewals() {
-    let mut bench = bound(&[Binding::NeedsRenewals]);
-    bench.step(|manager, now| manager.unbind_stream(now, &id("c"), Binding::NeedsRenewals, true));
+    let mut bench = bound(&[Binding::NeedsRenewals(Default::default())]);
+    bench.step(|manager, now| {
+        manager.unbind_stream(
+            now,
+            &id("c"),
+            Binding::NeedsRenewals(Default::default()),
+            true,
+        )
+    });
     assert_eq!(
         bench.state("c"),
         (ClaimState::Expired, Some(ClaimReason::StreamClosed))
@@ -166,7 +173,10 @@ fn a_claim_ends_if_its_app_closes_a_stream_that_needs_renewals() {
 
 #[test]
 fn a_claim_keeps_the_promised_lease_when_only_a_stream_that_needs_renewals_is_left() {
-    let mut bench = bound(&[Binding::NeedsRenewals, Binding::KeepsAlive]);
+    let mut bench = bound(&[
+        Binding::NeedsRenewals(Default::default()),
+        Binding::KeepsAlive,
+    ]);
     bench.pass_renewed(60_000);
     bench.step(|manager, now| manager.unbind_stream(now, &id("c"), Binding::KeepsAlive, true));
     assert_expires_after(&mut bench, 10_000);

@@ -7,6 +7,7 @@ use sidelock_testkit::cluster::ports;
 mod blocked_output;
 mod dev_cluster;
 mod dev_operator;
+mod dev_tests;
 mod durable;
 mod files;
 mod flock;

@@ -359,3 +359,22 @@ pub fn assert_gone(pid: Pid) {
         has_ended
     });
 }
+
+#[test]
+fn a_run_inside_a_run_of_the_same_lock_warns() {
+    for (outer, warns) in [("job", true), ("another", false)] {
+        let sidecar = FakeSidecar::start(Behavior::Good, LEASE_MS);
+        let output = output(
+            sidecar
+                .run()
+                .env("SIDELOCK_NAME", outer)
+                .args(["job", "--", "true"]),
+        );
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(
+            stderr.contains("an enclosing `sidelock run`"),
+            warns,
+            "{stderr}"
+        );
+    }
+}

@@ -10,6 +10,7 @@ use crate::lock_manager::drain_stage::DrainStage;
 use crate::lock_manager::responses::CallerResponse;
 use crate::lock_manager::step::Step;
 use crate::service::{ClaimError, ClaimReason, Outage};
+use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::claim::EndCause;
 
 impl Step<'_> {
@@ -31,6 +32,9 @@ impl Step<'_> {
                 NextTimeout::Lease => {
                     let revoked = claim.lease.at_cluster().and_then(|lease| lease.ending);
                     let cause = revoked.unwrap_or(EndCause::LeaseExpired);
+                    if claim.bindings.is_bound() {
+                        self.cancel_waiters_of_frozen_client(key);
+                    }
                     self.end_claim(key, Ending::Enforced(cause));
                 }
                 NextTimeout::HoldLimit => self.end_claim(key, Ending::Enforced(EndCause::MaxHold)),
@@ -45,6 +49,18 @@ impl Step<'_> {
                 }
                 NextTimeout::Forget => self.claims.remove(key),
             }
+        }
+    }
+
+    /// The stream of this claim is open, but has not renewed it. Each of that client's waiters would block the lock for another lease.
+    fn cancel_waiters_of_frozen_client(&mut self, key: ClaimKey) {
+        if mutants::is_active(Mutant::FrozenWaitersGranted) {
+            return;
+        }
+        // Newest first, so that the end of one waiter lets none of the others in.
+        for waiter in self.claims.take_client_waiters(key).into_iter().rev() {
+            // The packages before 0.5.0 claim again only after this reason.
+            self.cancel_claim(waiter, ClaimReason::TtlExpired);
         }
     }
 

@@ -100,6 +100,8 @@ class Relay:
 
         def on_response(data: bytes) -> bytes:
             target.not_found += data.startswith(b"HTTP/1.1 404")
+            if b"event: revoked" in data and b"/unheard" in data:  # the holder of such a lock does not hear of a break
+                return b""
             if lock and (code := CODE.search(data)):
                 self.refusals[lock].append(code[1].decode())
             if lock and self.drops_grants and GRANT.search(data):

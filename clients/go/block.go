@@ -66,7 +66,7 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 			err = nil
 		}
 		if wasStopped || !lock.claim.durable {
-			lock.releaseAfterWork(loss)
+			loss = lock.releaseAfterWork(loss)
 		}
 		if loss != nil || lock.endsByItself() {
 			stack.owner = ""
@@ -113,14 +113,15 @@ func (l *Lock) knownLoss() error {
 	return l.claim.lossForWork()
 }
 
-// releaseAfterWork returns no error, which would make the app repeat finished work.
-func (l *Lock) releaseAfterWork(loss error) {
+// releaseAfterWork returns only a loss from before the end of the work. Any other error would make the app repeat finished work.
+func (l *Lock) releaseAfterWork(loss error) error {
 	err := l.Release()
-	if err == nil || loss != nil {
-		return
+	if err == nil || loss != nil || isEarlyLoss(err) {
+		return cmp.Or(loss, err)
 	}
 	if !hasEnded(err) {
 		go l.claim.keeper.sidecar.cleanUp(claimPath(l.claim.id))
 	}
 	slog.Warn("sidelock: cannot release the lock after its work", "claim_id", l.ClaimID, "error", err)
+	return nil
 }

@@ -112,6 +112,19 @@ func unreachable(detail string) *LockError {
 
 func lost(reason string) *LockError { return &LockError{Code: CodeClaimLost, Reason: reason} }
 
+// isEarlyLoss reports whether the lock may have ended before its safe deadline, as after a forced break.
+func isEarlyLoss(err error) bool {
+	var loss *LockError
+	if !errors.As(err, &loss) || loss.Code != CodeClaimLost {
+		return false
+	}
+	switch loss.Reason {
+	case "deadline-passed", "ttl-expired", "max-hold", "session-expired", "session-lost", "cluster-restored", "not-found":
+		return false
+	}
+	return true
+}
+
 // isRetryable is for releases and observers, which also outlast the refusal of a proxy.
 func isRetryable(err error) bool {
 	var refused *LockError

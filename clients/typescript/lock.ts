@@ -15,6 +15,9 @@ import { testServers } from "./test-servers.js";
 /** How long a release waits for a block, whose work may itself wait for the caller. */
 const WORK_WAIT_MAX_MS = 5_000;
 
+/** A claim that ends for one of these reasons has held until its safe deadline. A lock that was broken by force has not. */
+const EXPIRY_REASONS = ["deadline-passed", "ttl-expired", "max-hold", "session-expired", "session-lost", "cluster-restored", "not-found"];
+
 /** The locks whose block is running, outer ones first. */
 const inBlocks = new Set<Lock>();
 
@@ -163,6 +166,7 @@ export class Lock {
       await release;
     } catch (error) {
       if (loss) throw loss;
+      if (error instanceof LockLost && !EXPIRY_REASONS.includes(error.reason)) throw error;
       process.emitWarning(`cannot release the lock after its work (claim ${this.claimId}): ${error}`, "SidelockWarning");
     }
   }

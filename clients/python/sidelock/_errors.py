@@ -52,10 +52,12 @@ class LockError(Exception):
     def __init__(
         self, code: str, detail: str = "", retryable: bool = False, problem: dict[str, Any] | None = None
     ) -> None:
-        self.code, self.detail, self.retryable, self.problem = code, detail, retryable, problem or {}
+        self.detail, self.retryable, self.problem = detail, retryable, problem or {}
         self.retry_after_ms = self.problem.get("retry_after_ms")
         self.trace_id, self.holder = self.problem.get("trace_id"), _summary(self.problem.get("holder"))
-        super().__init__(code, detail, retryable, self.problem)  # Celery, for example, rebuilds an error from its `args`
+        # Apps read the message from `args[0]`, and Celery rebuilds an error from its `args`. So `code` can be a whole message.
+        self.code = code.removesuffix(f" (trace {self.trace_id})").removesuffix(f": {detail}")
+        super().__init__(LockError.__str__(self), detail, retryable, self.problem)
 
     def __str__(self) -> str:
         message = f"{self.code}: {self.detail}" if self.detail else self.code
@@ -80,8 +82,9 @@ class LockLost(LockError):
     `forked` (only the parent process holds the lock), `released` or `resigned`."""
 
     def __init__(self, reason: str, trace_id: str | None = None) -> None:
+        reason = reason.removeprefix("claim-lost: ").removesuffix(f" (trace {trace_id})")  # if it comes from `args`
         super().__init__("claim-lost", reason, problem={"trace_id": trace_id} if trace_id else None)
-        self.reason, self.args = reason, (reason, trace_id)
+        self.reason, self.args = reason, (self.args[0], trace_id)
 
 
 class NoAnswer(LockError):
@@ -100,7 +103,13 @@ def forbid_retry(error: BaseException | None) -> None:
         pending += [error.__cause__, *(error.exceptions if isinstance(error, BaseExceptionGroup) else ())]
         if isinstance(error, LockError) and error.retryable:
             error.retryable, error.problem = False, error.problem | {"retryable": False}
-            error.args = (error.code, error.detail, False, error.problem)
+            error.args = (error.args[0], error.detail, False, error.problem)
+
+
+def is_early_loss(error: LockError) -> bool:
+    """Whether the lock may have ended before its safe deadline, as after a forced break."""
+    expiries = ("deadline-passed", "ttl-expired", "max-hold", "session-expired", "session-lost", "cluster-restored", "not-found")
+    return isinstance(error, LockLost) and error.reason not in expiries
 
 
 def is_out_of_files(error: Exception) -> bool:

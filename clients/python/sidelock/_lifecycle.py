@@ -15,7 +15,7 @@ from ._claim import Claim
 from ._clock import monotonic
 from ._connection import Json
 from ._durations import Duration, in_milliseconds
-from ._errors import LockError, LockLost
+from ._errors import LockError, LockLost, is_early_loss
 from ._io import BLOCKING, IO, Interruptible, run
 from ._latch import Latch
 from ._link import Link, link_to
@@ -355,7 +355,7 @@ class BaseLock:
             try:
                 await self._delete()
             except LockError as error:
-                if not ends_block:
+                if not ends_block or is_early_loss(error):
                     raise
                 logger.warning("sidelock: the release of %s failed after its block had ended: %s", ", ".join(self.tokens), error)
         else:

@@ -227,7 +227,7 @@ class Work:
 
     def stop(self, by):
         if by == "finish":
-            return self.finishes.set_result(None)
+            return self.finishes.cancelled() or self.finishes.set_result(None)
         call = self.election.resign if by == "resign" else self.running.result().release
         self.stopping = asyncio.create_task(call()) if ASYNC else in_own_thread(call)
 

@@ -34,7 +34,7 @@ def test_refusal_has_the_holder_and_the_trace_id_also_in_a_copy(client, name):
     for error in with_copies(refused.value):
         assert (error.code, error.retryable) == ("lock-held", True)
         assert (error.holder.owner, error.holder.pid) == ("billing", os.getpid())
-        assert str(error) == f"lock-held: {error.detail} (trace {error.trace_id})"
+        assert str(error) == error.args[0] == f"lock-held: {error.detail} (trace {error.trace_id})"
 
 
 def test_loss_that_the_sidecar_answers_has_the_trace_id(client):

@@ -24,6 +24,8 @@ pub struct Outcome {
     pub service: Latencies,
     /// The time from the request for a release to its response.
     pub release: Latencies,
+    /// An acquire and its release, without the hold.
+    pub pair: Latencies,
     /// The time from a request to its refusal.
     pub refused: Latencies,
     pub refusals: BTreeMap<String, u64>,
@@ -50,6 +52,7 @@ impl Outcome {
         self.acquire.merge(&other.acquire);
         self.service.merge(&other.service);
         self.release.merge(&other.release);
+        self.pair.merge(&other.pair);
         self.refused.merge(&other.refused);
         self.unserved += other.unserved;
         self.local_grants += other.local_grants;
@@ -91,6 +94,7 @@ impl Outcome {
             ("acquire", &self.acquire),
             ("service", &self.service),
             ("release", &self.release),
+            ("pair", &self.pair),
             ("refused", &self.refused),
         ];
         for (kind, latencies) in kinds {

@@ -124,13 +124,14 @@ async fn pair(
     };
     match client.acquire(request).await {
         Ok(held) => {
+            let acquired_in = BootClock.now().since(begun.due);
             recorder.granted(begun, client.was_granted_locally());
             if !plan.hold.is_zero() {
                 tokio::time::sleep(plan.hold).await;
             }
             let requested_at = BootClock.now();
             let released = client.release(&held).await;
-            recorder.released(requested_at, released)
+            recorder.released(acquired_in, requested_at, released)
         }
         Err(failure) => {
             recorder.failed(failure, begun.sent);
@@ -215,12 +216,19 @@ impl Recorder {
     }
 
     /// Returns true if the operation failed.
-    fn released(&self, requested_at: Instant, outcome: Result<(), Failure>) -> bool {
+    fn released(
+        &self,
+        acquired_in: Duration,
+        requested_at: Instant,
+        outcome: Result<(), Failure>,
+    ) -> bool {
         let now = BootClock.now();
         match outcome {
             Ok(()) => {
                 if self.window.holds(now) {
-                    self.outcome.lock().release.record(now.since(requested_at));
+                    let mut outcome = self.outcome.lock();
+                    outcome.release.record(now.since(requested_at));
+                    outcome.pair.record(acquired_in + now.since(requested_at));
                 }
                 false
             }

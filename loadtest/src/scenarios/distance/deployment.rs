@@ -67,11 +67,12 @@ impl Deployment {
         Ok(())
     }
 
-    /// Uses the first `count` pods.
+    /// Sidelock uses its first `count` pods, and `protocol`.
     pub async fn measure(
         &self,
         label: &RunLabel,
         count: usize,
+        protocol: Protocol,
         plan: &Plan,
     ) -> anyhow::Result<Run> {
         let (outcome, run) = match &self.system {
@@ -80,7 +81,16 @@ impl Deployment {
                     cluster,
                     pods: &pods[..count],
                 };
-                loaded(label, &part.target(), &part, plan).await?
+                loaded(
+                    label,
+                    &Target {
+                        protocol,
+                        ..part.target()
+                    },
+                    &part,
+                    plan,
+                )
+                .await?
             }
             DeployedSystem::Etcd(servers) => {
                 let target = Target {

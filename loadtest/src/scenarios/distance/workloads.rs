@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::deployment::{Deployment, ETCD, UNDELEGATED};
-use crate::clients::{Shape, unique};
+use crate::clients::{Protocol, Shape, unique};
 use crate::measure::load;
 use crate::measure::plan::{Locks, Pace, Plan};
 use crate::measure::spread::Spread;
@@ -20,6 +20,7 @@ const SPREADS: [(&str, Spread, Shape); 6] = [
     ("readers", Spread::OneLock, Shape::Shared),
 ];
 const LONE: &str = "lone acquire";
+const ASYNC_RELEASE: &str = "new names, asynchronous release";
 
 /// 300 jobs a second that hold their locks for 2 ms. The locks are under `folder`.
 pub fn ordinary_jobs(folder: String, spread: Spread, pods: usize, measured: Duration) -> Plan {
@@ -47,6 +48,25 @@ pub async fn run(bench: &mut Bench, all: &mut [Deployment]) -> anyhow::Result<()
     };
     compare(bench, all, LONE, 1, lone).await?;
     measure_limit(bench, &lone()).await?;
+    for (name, per_second, workers) in [
+        ("new names, 10 a second", 10.0, 4),
+        ("new names, 300 a second", 300.0, 100),
+        (ASYNC_RELEASE, 300.0, 100),
+    ] {
+        let plan = || Plan {
+            workers,
+            warm_up: Duration::from_millis(500),
+            pace: Pace::Open { per_second },
+            locks: Locks::New(unique()),
+            ..ordinary_jobs(unique(), Spread::OneLock, 4, measured)
+        };
+        compare(bench, all, name, 4, plan).await?;
+    }
+    let hot = || Plan {
+        locks: Locks::Named(vec![unique()]),
+        ..Plan::closed(4, measured)
+    };
+    compare(bench, all, "hand-overs", 4, hot).await?;
     let ten_locks = || Plan {
         locks: Locks::Named((0..10).map(|_| unique()).collect()),
         ..ordinary_jobs(unique(), Spread::OneLock, 1, measured)
@@ -84,12 +104,19 @@ async fn compare(
         one.grow_to(pods).await?;
     }
     let case = Case::new("distance", name, number(pods));
+    let protocol = match name {
+        ASYNC_RELEASE => Protocol::SidelockAsync,
+        _ => Protocol::Sidelock,
+    };
     for round in 0..bench.rounds {
         let (plan, mut runs) = (plan(), Vec::new());
         for one in in_turn(all, round) {
             // etcd has no shared locks.
             if one.name != ETCD || plan.shape == Shape::Exclusive {
-                runs.push(one.measure(&case.by(one.name, round), pods, &plan).await?);
+                runs.push(
+                    one.measure(&case.by(one.name, round), pods, protocol, &plan)
+                        .await?,
+                );
             }
         }
         add_ratios(&mut runs);
@@ -99,13 +126,17 @@ async fn compare(
 }
 
 fn add_ratios(runs: &mut [Run]) {
-    for kind in ["p50", "mean"] {
-        let time = |run: &Run| run.figures.get(&format!("acquire_{kind}_ms")).copied();
-        let base = runs.iter().find(|it| it.peer == UNDELEGATED).and_then(time);
+    for (ratio, figure, peer) in [
+        ("p50_of_undelegated", "acquire_p50_ms", UNDELEGATED),
+        ("mean_of_undelegated", "acquire_mean_ms", UNDELEGATED),
+        ("p50_of_etcd", "acquire_p50_ms", ETCD),
+        ("pair_of_etcd", "pair_p50_ms", ETCD),
+    ] {
+        let time = |run: &Run| run.figures.get(figure).copied();
+        let base = runs.iter().find(|it| it.peer == peer).and_then(time);
         for run in runs.iter_mut() {
             if let (Some(own), Some(base)) = (time(run), base) {
-                run.figures
-                    .insert(format!("{kind}_of_undelegated"), own / base);
+                run.figures.insert(ratio.to_owned(), own / base);
             }
         }
     }

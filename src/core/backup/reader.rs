@@ -92,7 +92,7 @@ impl BackupReader {
             index = meta.map_err(storage_error)?.last_log_id.map(|id| id.index);
         }
         let table = loader.finish().map_err(storage_error)?;
-        Ok(Self {
+        let reader = Self {
             path: name,
             frames,
             header,
@@ -102,7 +102,25 @@ impl BackupReader {
             commands: VecDeque::new(),
             entry_unix_ms: 0,
             end: None,
-        })
+        };
+        reader.check_counters()?;
+        Ok(reader)
+    }
+
+    /// No cluster counts that far, and the commands of the log would make such a counter overflow.
+    fn check_counters(&self) -> Result<(), BackupError> {
+        let it = self.table.counters();
+        let counters = [
+            it.revision.0,
+            it.last_token,
+            it.last_delay.0,
+            it.last_arrival,
+            self.index.unwrap_or(0),
+        ];
+        match counters.into_iter().find(|it| *it > u64::MAX / 2) {
+            Some(value) => Err(self.damaged(format!("a counter has the impossible value {value}"))),
+            None => Ok(()),
+        }
     }
 
     /// The cluster that was copied.

@@ -27,6 +27,24 @@ fn a_whole_backup_is_read_and_a_damaged_one_never_panics() {
     });
 }
 
+#[test]
+fn a_backup_whose_counter_would_overflow_is_damaged() {
+    let mut messages = 0;
+    let (file, _) = write_backup(&[], &[Command::ServeQueues], &mut |message| {
+        messages += 1;
+        if messages == 2 {
+            let mut meta = disk::SnapshotMeta::decode(&message[..]).expect("it follows the header");
+            meta.last_log_id.as_mut().expect("an id").index = u64::MAX;
+            *message = meta.encode_to_vec();
+        }
+    });
+    let error = read(&file)
+        .map(drop)
+        .expect_err("it is damaged")
+        .to_string();
+    assert!(error.contains("impossible value"), "{error}");
+}
+
 fn check(mut dice: Dice, commands: &[Command]) {
     let (in_snapshot, in_log) = commands.split_at(dice.below(commands.len() + 1));
     let (chosen, mut messages) = (dice.below(48), 0);

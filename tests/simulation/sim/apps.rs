@@ -56,7 +56,7 @@ impl World {
                 self.coverage.pauses += 1;
             }
             996..998 => self.elect(),
-            998 => {
+            998..1_000 => {
                 self.coverage.stalls += 1;
                 self.stalled_until = self.now + self.rng.random_range(50..2 * TTL_MS);
             }

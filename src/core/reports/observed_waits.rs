@@ -24,6 +24,8 @@ const EARLIER_WAITS_PER_ENTRY: usize = 1_024;
 /// Holders whose waits are corrected when they end. Beyond this number, the earlier ones keep what the leader has measured.
 const MEASURED_WAITS_MAX: usize = 65_536;
 const HOLD_LOG_BYTES: usize = 8 << 20;
+/// By how much the sampled age of a young revision can be too small.
+const SAMPLING_ERROR_MAX: Duration = Duration::from_millis(100);
 
 /// A log entry that has just been applied.
 #[derive(Clone, Copy)]
@@ -185,9 +187,14 @@ impl ObservedWaits {
                     info: record.info.clone(),
                     identity: Arc::clone(&record.identity),
                 };
-                let start = self
-                    .granted_at(&claim)
-                    .unwrap_or(earlier_by(end, Duration::from_millis(held_ms)));
+                let reported = earlier_by(end, Duration::from_millis(held_ms));
+                let start = match self.granted_at(&claim) {
+                    Some(start) => start,
+                    None if record.claim.is_durable() => {
+                        self.before_first_waiter(&lock.name, reported)
+                    }
+                    None => reported,
+                };
                 let is_shared = lock.mode == Mode::Shared;
                 self.holds.record(&lock.name, || Hold {
                     claim,
@@ -371,6 +378,15 @@ impl ObservedWaits {
                 )
             });
         holds.collect()
+    }
+
+    /// Corrects the start of a durable hold, which comes from sampled ages. A holder that has not waited came before the queue.
+    fn before_first_waiter(&self, lock: &LockName, start: Instant) -> Instant {
+        let first = self.first_waiters.get(lock).into_iter().flatten();
+        let queued = first.filter_map(|it| Some(self.waits.get(it)?.seen_at.0));
+        queued
+            .fold(start, Instant::min)
+            .max(earlier_by(start, SAMPLING_ERROR_MAX))
     }
 
     /// Known exactly for a holder that has waited.

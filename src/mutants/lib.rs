@@ -33,7 +33,7 @@ mutants! {
     /// An acknowledgement sets the deadline by the newest renewal, not by the renewal that it acknowledges.
     AnyAckMovesDeadline by "lock_manager a_later_unacknowledged_renewal_does_not_move_the_deadline",
     /// The deadline has no margin for clocks that run at different rates.
-    RatesIgnored by "sim 231",
+    RatesIgnored by "sim 441",
     /// The table applies a renewal with an old number.
     OldRenewalCounts by "model",
     /// After a change of leader, session timers continue with their remaining time instead of a full TTL.
@@ -124,9 +124,9 @@ mutants! {
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
     /// The long poll of a durable waiter stays with a leader that was replaced.
-    WaitsStayWithOldLeader by "quorum 54",
+    WaitsStayWithOldLeader by "quorum 58",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 142",
+    ReconfirmedGrantKept by "quorum 198",
     /// The table drops the value and the lease with which a waiting claim is renewed.
     WaiterRenewalDropped by "quorum 1",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.
@@ -137,15 +137,15 @@ mutants! {
     ReleaseFollowsId by "service a_queued_release_does_not_end_the_next_claim_with_its_id",
     // Lists.
     /// Unused delegations that slide into a page are listed as held.
-    UnusedDelegationListed by "quorum 1",
+    UnusedDelegationListed by "quorum 9",
     /// Locks are delegated again while a list resolves their delegations.
     DelegatedDuringList by "service no_lock_is_delegated_while_a_list_covers_it",
     /// The list of contended locks lacks those whose waiters are all within one sidecar.
     ListMissesLocalWaiters by "quorum 6",
     /// The wait-for graph lacks the waiters within a sidecar.
-    GraphMissesLocalWaiters by "quorum 4",
+    GraphMissesLocalWaiters by "quorum 6",
     /// An app learns that its claim is queued while the claim waits behind its sidecar's request, where no read finds it.
-    BatchedWaiterAcknowledged by "quorum 12",
+    BatchedWaiterAcknowledged by "quorum 18",
     // Policies.
     /// An identity can have more live claims than its policy allows.
     QuotaIgnored by "rules an_identity_has_at_most_the_claims_that_the_policy_allows",
@@ -177,7 +177,7 @@ mutants! {
     /// A sidecar calls a claim unknown although a cluster that may have it does not answer.
     SilentClusterIgnored by "fleet a_claim_at_a_silent_cluster_is_not_unknown",
     /// An attempt that has left its id free answers for the id, although a cluster with a later claim is silent.
-    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee 59",
+    EndedAttemptAnswers by "quorum a_fleet_under_faults_keeps_every_guarantee 81",
     // Queues.
     /// The waiting claims of an expired session stay in the queue.
     EndedSessionStaysQueued by "model",
@@ -273,7 +273,7 @@ mutants! {
     /// An object that changes and then ends between two writes stays on the disk.
     StoredObjectNotDeleted by "model",
     /// Objects that an installed snapshot does not contain stay on the disk.
-    InstallKeepsOld by "quorum 2",
+    InstallKeepsOld by "quorum 5",
     // Failover.
     /// A follower starts an early election although only a minority suspects the leader.
     MinorityDeposes by "cluster a_leader_that_only_one_follower_has_lost_stays",
@@ -315,7 +315,7 @@ mutants! {
     PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
     // Slow disks and networks.
     /// Nodes start the next election while the votes of the last one wait for an fsync.
-    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 52",
+    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 83",
     /// A candidate wins before its own vote is durable.
     OwnVoteUnsynced by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 11",
     /// A leader detaches all sessions as soon as its lease has expired.
@@ -327,7 +327,7 @@ mutants! {
     /// Each node counts a voter that is down with the last settings that it has seen itself.
     SettingsNotRelayed by "quorum a_connected_majority_grants_whatever_the_others_do 657",
     /// A leader without a quorum goes on sending heartbeats, which keep their receivers from voting.
-    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 391",
+    LeaderKeepsMinority by "quorum a_connected_majority_grants_whatever_the_others_do 666",
     /// Nodes and leaders ignore commits that contradict their own log.
     RollbackIgnored by "cluster a_cluster_that_has_gone_back_grants_no_held_lock_again",
     /// A node that catches up gets its entries on the connection of the heartbeats.
@@ -394,7 +394,7 @@ mutants! {
     /// A full store evicts from the smallest team.
     SmallestTeamEvicted by "rules a_busy_team_drops_only_its_own_history",
     /// A team finds the durable claims of other teams by any id.
-    TeamsShareIds by "quorum 6",
+    TeamsShareIds by "quorum 8",
     /// The denial of a waiter ends a claim that was granted meanwhile.
     DenialEndsHolder by "rules a_denial_ends_a_waiter_and_never_a_holder",
     /// A narrower closure keeps a wider one from revoking.

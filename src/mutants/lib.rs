@@ -360,7 +360,7 @@ mutants! {
     /// A drain returns delegated locks that are in use.
     DrainFreesHeld by "lock_manager a_drain_returns_only_unused_locks",
     /// A sidecar without a quorum confirms the tokens of its own claims, although an operator may have broken their locks.
-    TokenConfirmedWithoutQuorum by "quorum 1",
+    TokenConfirmedWithoutQuorum by "lock_manager without_a_quorum_verify_confirms_no_token",
     /// The sidecar answers a linearizable read from its delegation.
     StaleReadLinearizable by "lock_manager only_the_cluster_can_say_that_nobody_waits_for_a_delegated_lock",
 

@@ -298,6 +298,8 @@ mutants! {
     EntryFollowsExpiry by "service a_claim_behind_an_expiry_finds_the_lock_free",
     /// A release is proposed although an entry in flight gives its id to another claim.
     ReleaseIgnoresEntriesInFlight by "service a_release_waits_for_an_entry_in_flight_that_takes_its_id",
+    /// A release is proposed although an entry with an unknown outcome may give its id to another claim.
+    ReleaseIgnoresUnknownOutcome by "service a_release_is_repeated_after_an_entry_with_an_unknown_outcome",
     /// The end of a deadlock is proposed behind entries in flight.
     DeadlockEndsBehindEntries by "service a_deadlock_ends_although_entries_are_in_flight",
     /// A command goes on lingering although a commit has made it urgent.

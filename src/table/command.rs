@@ -118,6 +118,21 @@ pub enum Command {
 }
 
 impl Command {
+    /// Whether the command only takes, renews or releases what it names, or is a hint for that. Other commands, such as the end of a
+    /// session, can affect any number of claims.
+    pub fn is_routine(&self) -> bool {
+        match self {
+            Self::Operate(it) => !matches!(it.operation, Operation::CloseSession),
+            Self::Renew(_)
+            | Self::Take(_)
+            | Self::RenewLeases(_)
+            | Self::ReleaseDurable(_)
+            | Self::Transact(_)
+            | Self::Hint(_) => true,
+            _ => false,
+        }
+    }
+
     /// The locks that the command tries to take.
     pub fn requested_locks(&self) -> impl Iterator<Item = &LockName> {
         let (acquire, compares): (_, &[Compare]) = match self {

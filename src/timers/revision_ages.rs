@@ -8,10 +8,12 @@ use sidelock_config::limits::HISTORY_AGE_MAX;
 use sidelock_platform::clock::Instant;
 use sidelock_table::id::Revision;
 
+/// By how much the age of a young revision can be too small.
+pub const SAMPLING_ERROR_MAX: Duration = Duration::from_millis(100);
 /// Precision of ages, and up to which age it applies. There are at most two samples for each interval, some 20,000 in
 /// total.
 const RESOLUTIONS: [(Duration, Duration); 4] = [
-    (Duration::from_millis(100), Duration::from_mins(1)),
+    (SAMPLING_ERROR_MAX, Duration::from_mins(1)),
     (Duration::from_secs(1), Duration::from_hours(1)),
     (Duration::from_mins(1), Duration::from_hours(24)),
     (

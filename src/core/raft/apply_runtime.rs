@@ -17,7 +17,7 @@ use crate::raft_types::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeCon
 use crate::storage::snapshot::SnapshotBuilder;
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
 use crate::storage::state_machine::StateMachine;
-use sidelock_table::command::{Command, Operation};
+use sidelock_table::command::Command;
 
 /// Entries that go to the other thread at once.
 const ENTRIES_PER_CALL: usize = 64;
@@ -128,17 +128,7 @@ fn is_short(entry: &LogEntry) -> bool {
     let EntryPayload::Normal(batch) = &entry.payload else {
         return false;
     };
-    let concerns_named_claims = |command: &Command| match command {
-        Command::Operate(it) => !matches!(it.operation, Operation::CloseSession),
-        Command::Renew(_)
-        | Command::Take(_)
-        | Command::RenewLeases(_)
-        | Command::ReleaseDurable(_)
-        | Command::Transact(_)
-        | Command::Hint(_) => true,
-        _ => false,
-    };
     batch.commands().len() <= SHORT_COMMANDS_MAX
         && batch.encoded().len() <= SHORT_BYTES_MAX
-        && batch.commands().iter().all(concerns_named_claims)
+        && batch.commands().iter().all(Command::is_routine)
 }

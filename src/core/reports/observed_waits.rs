@@ -18,14 +18,13 @@ use sidelock_telemetry::blame::{Blame, Hold, HoldLog, IndexedHold, earlier_by};
 use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
 use sidelock_telemetry::names;
 use sidelock_telemetry::spans::traces::SpanHandle;
+use sidelock_timers::revision_ages::SAMPLING_ERROR_MAX;
 
 /// Claims of an earlier leader's queues that one entry adds.
 const EARLIER_WAITS_PER_ENTRY: usize = 1_024;
 /// Holders whose waits are corrected when they end. Beyond this number, the earlier ones keep what the leader has measured.
 const MEASURED_WAITS_MAX: usize = 65_536;
 const HOLD_LOG_BYTES: usize = 8 << 20;
-/// By how much the sampled age of a young revision can be too small.
-const SAMPLING_ERROR_MAX: Duration = Duration::from_millis(100);
 
 /// A log entry that has just been applied.
 #[derive(Clone, Copy)]

@@ -13,9 +13,22 @@ use sidelock_table::command::Command;
 pub(crate) const UNUSED_ATTEMPT: u64 = u64::MAX;
 
 /// Whether an entry in flight can pass the id of one of these releases to another claim.
-pub(super) fn depend_on(commands: &[Command], in_flight: &Pipeline) -> bool {
+pub(super) fn conflict_with_pipeline(commands: &[Command], in_flight: &Pipeline) -> bool {
     let is_at_risk = |command: &Command| matches!(command, Command::ReleaseDurable(it) if it.checked_claim.is_some() && in_flight.takes_id(&it.id));
     commands.iter().any(is_at_risk) && !mutants::is_active(Mutant::ReleaseIgnoresEntriesInFlight)
+}
+
+/// For a table that may lack an earlier request for an id. The checked releases end nothing and get no reply, so their sidecars
+/// repeat them. They stay in the entry, whose commit brings the table up to date.
+pub(super) fn postpone<R: Default>(entry: &mut EntryContents<R>) {
+    for at in 0..entry.commands.len() {
+        if let Command::ReleaseDurable(release) = &mut entry.commands[at]
+            && release.checked_claim.take().is_some()
+        {
+            release.attempt = Some(UNUSED_ATTEMPT);
+            entry.drop_receiver_of(at);
+        }
+    }
 }
 
 /// `table` has all earlier requests for the ids. If the id has passed on there, the release only reads the new claim. Otherwise the

@@ -6,5 +6,5 @@ pub mod entry_limit;
 pub mod entry_spacing;
 mod fair_queue;
 pub mod next_entry;
-pub mod pipeline;
+mod pipeline;
 pub mod proposal_queue;

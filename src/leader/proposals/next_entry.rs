@@ -244,7 +244,9 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         self.queue.fill_entry(entry, room_left);
         self.are_renewals_due = self.queue.has_renewals();
         let added = &entry.commands[self.lingering..];
-        if !self.pipeline.is_empty() && checked_releases::depend_on(added, &self.pipeline) {
+        if !self.pipeline.is_empty()
+            && checked_releases::conflict_with_pipeline(added, &self.pipeline)
+        {
             self.pipeline.drain();
             return Some(EntryDelay(None));
         }
@@ -287,6 +289,11 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         let mut entry = std::mem::take(&mut self.entry);
         if deadlock.is_none() && entry.commands.is_empty() {
             return None;
+        }
+        if self.pipeline.has_unresolved_takes()
+            && !mutants::is_active(Mutant::ReleaseIgnoresUnknownOutcome)
+        {
+            checked_releases::postpone(&mut entry);
         }
         checked_releases::bind_to_checked_claims(&mut entry, table);
         for command in freeing.into_iter().chain(hints).chain(deadlock) {

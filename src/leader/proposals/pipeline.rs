@@ -9,7 +9,7 @@ use super::entry_spacing::{ENTRIES_IN_FLIGHT_MAX, EntrySpacing};
 use super::proposal_queue::{EntryContents, EntryNumber, taken_ids};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::command::{Command, Operation};
+use sidelock_table::command::Command;
 use sidelock_table::id::ClaimId;
 
 /// An entry may begin this much before its time, because a timer can be late by as much. The rate of entries stays the same.
@@ -25,6 +25,8 @@ pub(super) struct Pipeline {
     gate: PipelineGate,
     next_at: Instant,
     spacing: EntrySpacing,
+    /// An entry that takes ids has timed out or was abandoned. It may still commit, but only before all later entries.
+    has_unresolved_takes: bool,
 }
 
 /// What the next entry waits for while others are in flight.
@@ -37,7 +39,7 @@ enum PipelineGate {
     Spacing,
 }
 
-/// The sizes and ids are left out if no entry can follow this one.
+/// The sizes are left out if no entry can follow this one.
 #[derive(Debug, Default)]
 struct EntryInFlight {
     proposed_at: Instant,
@@ -73,6 +75,10 @@ impl Pipeline {
         self.in_flight.iter().any(|it| it.taken_ids.contains(id))
     }
 
+    pub(super) fn has_unresolved_takes(&self) -> bool {
+        self.has_unresolved_takes
+    }
+
     /// The next entry begins only when none is in flight.
     pub(super) fn drain(&mut self) {
         self.gate = PipelineGate::AllCommits;
@@ -95,6 +101,7 @@ impl Pipeline {
             (self.in_flight.iter()).fold((0, 0), |sum, it| (sum.0 + it.requests, sum.1 + it.bytes));
         let mut added = EntryInFlight {
             proposed_at: now,
+            taken_ids: entry.commands.iter().flat_map(taken_ids).cloned().collect(),
             ..EntryInFlight::default()
         };
         self.last_number.0 += 1;
@@ -105,7 +112,7 @@ impl Pipeline {
         {
             added.requests = entry.receivers.len();
             added.bytes = entry.commands.iter().map(estimate_bytes).sum();
-            added.taken_ids = entry.commands.iter().flat_map(taken_ids).cloned().collect();
+
             if bytes + added.bytes < ENTRY_BYTES_MAX {
                 (self.gate, self.next_at) = (PipelineGate::Sync, start + spacing);
             }
@@ -127,32 +134,28 @@ impl Pipeline {
     pub(super) fn finish(&mut self, now: Instant, has_committed: bool) -> Duration {
         let oldest = self.in_flight.pop_front().expect("an entry is in flight");
         let took = now.since(oldest.proposed_at);
-        match has_committed {
-            true => self.spacing.record_commit(now, took),
-            false => self.drain(),
+        if has_committed {
+            self.spacing.record_commit(now, took);
+            self.has_unresolved_takes = false;
+        } else {
+            self.drain();
+            self.has_unresolved_takes |= !oldest.taken_ids.is_empty();
         }
         took
     }
 
     /// Forgets entries and commit times. The numbers go on, because a sync can still be reported.
     pub(super) fn reset(&mut self) {
+        let takes_ids = self.in_flight.iter().any(|it| !it.taken_ids.is_empty());
         *self = Self {
             last_number: self.last_number,
+            has_unresolved_takes: self.has_unresolved_takes || takes_ids,
             ..Self::default()
         };
     }
 }
 
-/// Only the requests of apps. The other commands change what the sweep has to remove, which the leader must know for the next entry.
+/// Commands that are not routine change what the sweep has to remove, which the leader must know for the next entry.
 fn may_be_followed(command: &Command) -> bool {
-    match command {
-        Command::Operate(it) => !matches!(it.operation, Operation::CloseSession),
-        Command::Renew(_)
-        | Command::Take(_)
-        | Command::RenewLeases(_)
-        | Command::ReleaseDurable(_)
-        | Command::Transact(_)
-        | Command::Hint(_) => true,
-        _ => mutants::is_active(Mutant::EntryFollowsExpiry),
-    }
+    command.is_routine() || mutants::is_active(Mutant::EntryFollowsExpiry)
 }

@@ -376,6 +376,15 @@ impl<R> EntryContents<R> {
         self.commands[to..=from].rotate_right(1);
     }
 
+    /// For a command with one receiver.
+    pub(super) fn drop_receiver_of(&mut self, command: usize)
+    where
+        R: Default,
+    {
+        let at = self.first_receiver_of(command);
+        self.receivers[at] = R::default();
+    }
+
     fn first_receiver_of(&self, command: usize) -> usize {
         let counts = self.commands[..command].iter().map(|it| match it {
             Command::Renew(renewals) => renewals.len(),

@@ -22,7 +22,10 @@ impl ClientWaiters {
     }
 
     /// Takes the claims that have the client and one of the locks of this request. Some may hold by now.
-    pub(super) fn take_like(&mut self, request: &ClaimRequest) -> BTreeSet<ClaimKey> {
+    pub(super) fn take_with_same_client_and_lock(
+        &mut self,
+        request: &ClaimRequest,
+    ) -> BTreeSet<ClaimKey> {
         let mut keys = BTreeSet::new();
         for (first, last) in entries(request, ClaimKey(0)).zip(entries(request, ClaimKey(u64::MAX)))
         {

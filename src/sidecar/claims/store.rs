@@ -231,7 +231,10 @@ impl Claims {
     pub fn take_client_waiters(&mut self, key: ClaimKey) -> BTreeSet<ClaimKey> {
         let claim = self.by_key.get(&key);
         claim
-            .map(|it| self.client_waiters.take_like(&it.request))
+            .map(|it| {
+                self.client_waiters
+                    .take_with_same_client_and_lock(&it.request)
+            })
             .unwrap_or_default()
     }
 
@@ -338,7 +341,7 @@ impl Claims {
 
     /// Takes a claim out, so that another lock manager can continue with it. Callers must have their responses.
     pub fn extract(&mut self, key: ClaimKey) -> Option<Claim> {
-        self.remove_from_owner(key);
+        self.remove_from_live_indexes(key);
         let mut claim = *self.take_out(key)?;
         if claim.entry.from_tombstone {
             self.tombstones.forget(&claim.id);
@@ -531,7 +534,7 @@ impl Claims {
 
     /// A claim has ended: its owner has one live claim less, and it may become a tombstone.
     pub(super) fn note_end(&mut self, key: ClaimKey) {
-        self.remove_from_owner(key);
+        self.remove_from_live_indexes(key);
         self.note_forgotten(key);
     }
 
@@ -566,7 +569,7 @@ impl Claims {
         Some(claim)
     }
 
-    fn remove_from_owner(&mut self, key: ClaimKey) {
+    fn remove_from_live_indexes(&mut self, key: ClaimKey) {
         let Some(claim) = self.by_key.get(&key) else {
             return;
         };

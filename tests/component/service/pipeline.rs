@@ -168,33 +168,76 @@ fn a_claim_behind_an_expiry_finds_the_lock_free() {
     );
 }
 
+/// An entry in flight passes the id `nightly` to another claim, and a release that was checked for the first claim is queued.
+fn with_id_passing_on(version: u32) -> (Cluster, TeamClaimId) {
+    let mut cluster = Cluster::distant(version);
+    let [ours, theirs] = [(1, "shop/a"), (2, "bank/a")].map(|(attempt, lock)| {
+        let mut take = take("nightly");
+        (take.session, take.attempt) = (cluster.session, attempt);
+        take.acquire.locks[0].name = name(lock);
+        Command::Take(take)
+    });
+    cluster.push_command(ours);
+    cluster.follow();
+    cluster.pass(COMMIT_MS);
+    cluster.apply();
+    let id = TeamClaimId::without_team(&release("nightly").id);
+    let checked_claim = cluster.table.last_claim_with(&id);
+
+    cluster.push_command(Command::ReleaseDurable(DurableRelease {
+        attempt: Some(1),
+        ..release("nightly")
+    }));
+    cluster.push_command(theirs);
+    assert_eq!(cluster.follow(), 2);
+    cluster.push_command(Command::ReleaseDurable(DurableRelease {
+        checked_claim,
+        ..release("nightly")
+    }));
+    (cluster, id)
+}
+
+#[test]
+fn a_release_is_repeated_after_an_entry_with_an_unknown_outcome() {
+    let faults: [fn(&mut Cluster); 2] = [
+        |it| it.proposals.finish_entry(it.now, false),
+        |it| it.proposals.abandon_entries(),
+    ];
+    for (version, fault) in (3..=NEWEST).flat_map(|it| faults.map(|fault| (it, fault))) {
+        let (mut cluster, id) = with_id_passing_on(version);
+        fault(&mut cluster);
+        assert_eq!(cluster.follow_with_claim(), 2);
+        let replies = Vec::from_iter(
+            cluster.in_flight[1]
+                .1
+                .receivers
+                .iter()
+                .map(|it| it.gets_reply),
+        );
+        cluster.apply_unnoticed();
+        cluster.apply();
+        assert!(
+            cluster.table.durable_claim(&id).is_some(),
+            "version {version}"
+        );
+        assert_eq!(replies, [false, true]);
+
+        cluster.push_command(Command::ReleaseDurable(DurableRelease {
+            checked_claim: cluster.table.last_claim_with(&id),
+            ..release("nightly")
+        }));
+        cluster.commit();
+        assert!(
+            cluster.table.durable_claim(&id).is_none(),
+            "version {version}"
+        );
+    }
+}
+
 #[test]
 fn a_release_waits_for_an_entry_in_flight_that_takes_its_id() {
     for version in 3..=NEWEST {
-        let mut cluster = Cluster::distant(version);
-        let [ours, theirs] = [(1, "shop/a"), (2, "bank/a")].map(|(attempt, lock)| {
-            let mut take = take("nightly");
-            (take.session, take.attempt) = (cluster.session, attempt);
-            take.acquire.locks[0].name = name(lock);
-            Command::Take(take)
-        });
-        cluster.push_command(ours);
-        cluster.follow();
-        cluster.pass(COMMIT_MS);
-        cluster.apply();
-        let id = TeamClaimId::without_team(&release("nightly").id);
-        let checked_claim = cluster.table.last_claim_with(&id);
-
-        cluster.push_command(Command::ReleaseDurable(DurableRelease {
-            attempt: Some(1),
-            ..release("nightly")
-        }));
-        cluster.push_command(theirs);
-        assert_eq!(cluster.follow(), 2);
-        cluster.push_command(Command::ReleaseDurable(DurableRelease {
-            checked_claim,
-            ..release("nightly")
-        }));
+        let (mut cluster, id) = with_id_passing_on(version);
         cluster.follow();
         cluster.apply();
         cluster.follow();

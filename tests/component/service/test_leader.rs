@@ -16,7 +16,11 @@ use sidelock_table::id::{ClaimId, Generation, LockName, Seq, SessionId, SessionK
 use sidelock_table::reply::Reply;
 
 #[derive(Default)]
-pub struct Receiver;
+pub struct Receiver {
+    pub gets_reply: bool,
+}
+
+const CALLER: Receiver = Receiver { gets_reply: true };
 
 impl ReplyReceiver for Receiver {
     fn is_waiting(&self) -> bool {
@@ -82,7 +86,7 @@ impl Cluster {
     pub fn push_command(&mut self, command: Command) {
         assert!(
             self.proposals
-                .push(None, Proposal::Command(command), Receiver)
+                .push(None, Proposal::Command(command), CALLER)
                 .is_ok()
         );
     }
@@ -97,7 +101,7 @@ impl Cluster {
             operation,
         };
         let proposal = Proposal::of_operation(operation, is_async);
-        assert!(self.proposals.push(None, proposal, Receiver).is_ok());
+        assert!(self.proposals.push(None, proposal, CALLER).is_ok());
         Seq(self.seq)
     }
 
@@ -178,14 +182,20 @@ impl Cluster {
 
     /// Applies the oldest entry in flight.
     pub fn apply(&mut self) {
+        let proposed_at = self.apply_unnoticed();
+        self.proposals.finish_entry(self.now, true);
+        self.leader.on_committed(self.now, proposed_at);
+    }
+
+    /// The same for an entry that the proposer has given up on. Returns the time of its proposal.
+    pub fn apply_unnoticed(&mut self) -> Instant {
         let (proposed_at, entry) = self.in_flight.pop_front().expect("an entry");
         self.index += 1;
         let apply = |command| self.table.apply(self.index, command).1;
         let effects: Vec<_> = entry.commands.iter().flat_map(apply).collect();
         self.leader
             .on_applied(self.now, &self.table, &effects, None);
-        self.proposals.finish_entry(self.now, true);
-        self.leader.on_committed(self.now, proposed_at);
+        proposed_at
     }
 
     pub fn is_delegated(&self, lock: &str) -> bool {

@@ -37,7 +37,7 @@ pub struct Args {
     /// The sidelock binary
     #[arg(long, default_value = "bin/sidelock")]
     sidelock: PathBuf,
-    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `new-names`, `steady`, `single`, `distance`, `queue`, `goodput` and `burst`
+    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `new-names`, `steady`, `single`, `distance`, `gray`, `queue`, `goodput` and `burst`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Folder with the binaries that `peers/install` has built

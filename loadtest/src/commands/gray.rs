@@ -11,7 +11,7 @@ use crate::gray::{self, etcd::Etcd, sidelock::Sidelock};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    #[arg(value_parser = ["sidelock", "etcd-gateway"])]
+    #[arg(value_parser = ["sidelock", "baseline", "etcd-gateway"])]
     peer: String,
     binary: PathBuf,
     fault: String,
@@ -22,7 +22,7 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let row = rows::named(&args.fault).context("there is no such fault")?;
     let mut site = Site::create(&args.folder, row.causes)?;
-    let figures = if args.peer == "sidelock" {
+    let figures = if ["sidelock", "baseline"].contains(&args.peer.as_str()) {
         gray::measure(Sidelock::start(&mut site, &args.binary).await?, site).await?
     } else {
         gray::measure(Etcd::start(&mut site, &args.binary).await?, site).await?

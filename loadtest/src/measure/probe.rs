@@ -13,7 +13,7 @@ use super::histogram::Latencies;
 const BYTES: usize = 4096;
 
 /// Blocks the thread.
-pub fn fdatasync(folder: &Path, measured: Duration, pause: Duration) -> anyhow::Result<Latencies> {
+pub fn fdatasync(folder: &Path, measured: Duration) -> anyhow::Result<Latencies> {
     let path = folder.join(format!("probe-{}", crate::clients::unique()));
     let mut file = File::create_new(&path)?;
     let mut latencies = Latencies::default();
@@ -30,9 +30,6 @@ pub fn fdatasync(folder: &Path, measured: Duration, pause: Duration) -> anyhow::
             break Err(error);
         }
         latencies.record(BootClock.now().since(before));
-        if !pause.is_zero() {
-            std::thread::sleep(pause);
-        }
     };
     std::fs::remove_file(&path)?;
     written?;

@@ -25,6 +25,10 @@ pub fn cpu_seconds_of(pids: &[u32]) -> f64 {
     pids.iter().map(|pid| cpu_seconds(*pid)).sum()
 }
 
+pub fn open_files(pid: u32) -> usize {
+    fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count)
+}
+
 pub fn rss_mb(pid: u32) -> f64 {
     status_mb(pid, "VmRSS:")
 }

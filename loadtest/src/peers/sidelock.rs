@@ -66,6 +66,16 @@ pub struct PodOptions<'a> {
     pub is_stateless: bool,
 }
 
+impl PodOptions<'_> {
+    /// The settings that the injector gives a sidecar.
+    pub fn injected() -> Self {
+        Self {
+            env: INJECTED_ENV,
+            ..Self::default()
+        }
+    }
+}
+
 pub struct Node {
     pub process: Process,
     ports: NodePorts,

@@ -1,5 +1,6 @@
 //! Makes the report from raw data: tables, ratios and plots.
 
+mod distance_plot;
 pub mod machine;
 pub mod markdown;
 mod overload_plot;
@@ -32,6 +33,7 @@ pub fn write(folder: &Path, pages: &Pages) -> anyhow::Result<()> {
     let table = table::Table::new(&raw.runs);
     let mut plots = plots::write(folder, &raw)?;
     plots.extend(overload_plot::write(folder, &raw, &table)?);
+    plots.extend(distance_plot::write(folder, &table)?);
     let ratios = ratios::markdown(&table);
     std::fs::write(
         folder.join("report.md"),

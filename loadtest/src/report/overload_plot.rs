@@ -2,26 +2,25 @@
 
 use std::path::Path;
 
-use plotters::coord::Shift;
 use plotters::prelude::*;
 
 use super::markdown::digits;
-use super::plots::{Axes, Line, by_x};
+use super::plots::{Area, Axes, ETCD_COLOUR, FONT, Line, SIDELOCK_COLOUR, by_x};
 use super::raw::Raw;
 use super::table::Table;
 
 const FILE: &str = "goodput.svg";
-const FONT: &str = "sans-serif";
+
 /// The start of a peer's name, its label, its colour from the palette of Okabe and Ito, and the width of its line.
 const STYLES: [(&str, &str, RGBColor, u32); 5] = [
-    ("sidelock", "Sidelock", RGBColor(0, 114, 178), 4),
+    ("sidelock", "Sidelock", SIDELOCK_COLOUR, 4),
     (
         "baseline",
         "Sidelock, previous release",
         RGBColor(150, 150, 150),
         2,
     ),
-    ("etcd", "etcd", RGBColor(230, 159, 0), 2),
+    ("etcd", "etcd", ETCD_COLOUR, 2),
     ("zookeeper", "ZooKeeper", RGBColor(0, 158, 115), 2),
     (
         "redis",
@@ -30,8 +29,6 @@ const STYLES: [(&str, &str, RGBColor, u32); 5] = [
         2,
     ),
 ];
-
-type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
 /// Returns the name of the file, or `None` if neither scenario has run.
 pub fn write(folder: &Path, raw: &Raw, table: &Table) -> anyhow::Result<Option<String>> {

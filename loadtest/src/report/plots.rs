@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use plotters::coord::Shift;
 use plotters::coord::ranged1d::{Ranged, ValueFormatter};
 use plotters::prelude::*;
 
@@ -10,6 +11,11 @@ use super::table::Table;
 use crate::measure::histogram::Latencies;
 
 const SIZE: (u32, u32) = (900, 520);
+pub(super) const FONT: &str = "sans-serif";
+pub(super) const SIDELOCK_COLOUR: RGBColor = RGBColor(0, 114, 178);
+pub(super) const ETCD_COLOUR: RGBColor = RGBColor(230, 159, 0);
+
+pub(super) type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
 pub(super) struct Line {
     pub name: String,
@@ -57,7 +63,7 @@ pub fn write(folder: &Path, raw: &Raw) -> anyhow::Result<Vec<String>> {
     }
     for (what, y) in [("rss_mb", "MB resident"), ("disk_mb", "MB on disk")] {
         let axes = Axes {
-            title: "Half load for a long time",
+            title: "New names, and sidecars that come and go",
             x: "seconds",
             y,
         };
@@ -138,13 +144,16 @@ fn series(raw: &Raw, what: &str) -> Vec<Line> {
         .runs
         .iter()
         .find(|run| run.scenario == "long" && !run.series.is_empty());
+    let interval = long
+        .and_then(|run| run.figures.get("sample_s"))
+        .unwrap_or(&1.0);
     let named = long.iter().flat_map(|run| &run.series);
     let lines = named
         .filter(|(name, _)| name.ends_with(what))
         .map(|(name, values)| Line {
             name: name.trim_end_matches(what).trim_end_matches('_').to_owned(),
-            points: (1_u32..)
-                .map(f64::from)
+            points: (0_u32..)
+                .map(|it| f64::from(it) * interval)
                 .zip(values.iter().copied())
                 .collect(),
         });
@@ -172,7 +181,7 @@ fn draw(
     root.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&root);
     chart
-        .caption(axes.title, ("sans-serif", 20))
+        .caption(axes.title, (FONT, 20))
         .margin(12)
         .x_label_area_size(40)
         .y_label_area_size(70);

@@ -244,7 +244,7 @@ impl Bench {
         }
         let folder = crate::peers::scratch("disk")?;
         let path = folder.path().to_owned();
-        let probe = move || probe::fdatasync(&path, measured, Duration::ZERO);
+        let probe = move || probe::fdatasync(&path, measured);
         let latencies = tokio::task::spawn_blocking(probe).await??;
         let outcome = Outcome {
             acquire: latencies,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
-use sidelock::platform::clock::{BootClock, Clock};
+use sidelock::platform::clock::{BootClock, Clock, Instant};
 
 use super::bench::{Bench, Case};
 use crate::clients::{self, AcquireRequest, Protocol, Shape};
@@ -23,7 +23,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 const ETCD_ATTEMPTS: u32 = 500;
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let kills = bench.by_form(1, 3, 9);
+    let kills = bench.options.rounds.unwrap_or(bench.by_form(1, 3, 21));
     let has_etcd = !bench.contestants(&["etcd-gateway"]).await?.is_empty();
     bench.systems.clear();
     let mut cluster = Cluster::start(&bench.systems.binaries().sidelock).await?;
@@ -52,8 +52,10 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
             .leader()
             .await
             .context("a cluster that is ready has a leader")?;
+        // The time includes the milliseconds in which the kernel ends the process.
+        let began = BootClock.now();
         cluster.nodes[place].process.kill();
-        let took = first_grant(&pods[0], round).await?;
+        let took = first_grant(&pods[0], round, began).await?;
         let outcome = load.await??;
         cluster.restart(place)?;
         cluster.nodes[place].ready().await?;
@@ -74,8 +76,7 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn first_grant(pod: &Pod, round: usize) -> anyhow::Result<Duration> {
-    let began = BootClock.now();
+async fn first_grant(pod: &Pod, round: usize, began: Instant) -> anyhow::Result<Duration> {
     let body = json!({"lock": format!("failover/{round}"), "wait_ms": 5_000, "ttl_ms": 60_000});
     loop {
         if pod.claim(&body).await?.is_some() {
@@ -96,8 +97,8 @@ async fn first_etcd_grant(built: &Path) -> anyhow::Result<Duration> {
     for _ in 0..ETCD_ATTEMPTS {
         connected.push(clients::connect(Protocol::EtcdGateway, cluster.follower_url()).await?);
     }
-    cluster.kill_leader();
     let began = BootClock.now();
+    cluster.kill_leader();
     let attempts = (0..).zip(connected).map(|(number, mut client)| async move {
         tokio::time::sleep(ATTEMPT_PAUSE * number).await;
         let (lock, shape) = (&format!("failover/{number}"), Shape::Exclusive);

@@ -41,18 +41,22 @@ pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     }
     let binaries = bench.systems.binaries().clone();
     let mut peers = vec![("sidelock", binaries.sidelock)];
+    peers.extend(binaries.baseline.map(|it| ("baseline", it)));
     if !bench.contestants(&["etcd-gateway"]).await?.is_empty() {
         peers.push(("etcd-gateway", program(Some(&binaries.built), "etcd")?));
     }
     bench.systems.clear();
-    for fault in FAULTS {
-        let case = Case::new("gray", fault, 0.0);
-        // Both systems mostly wait, so they can run at the same time.
-        let runs = peers
-            .iter()
-            .map(|(peer, binary)| measure(peer, binary, fault));
-        for ((peer, _), figures) in peers.iter().zip(join_all(runs).await) {
-            bench.record(case.by(peer, 0).with(figures?))?;
+    let faults = Vec::from_iter(FAULTS.into_iter().filter(|it| bench.options.has_case(it)));
+    for round in 0..bench.options.rounds.unwrap_or(1) {
+        for &fault in &faults {
+            let case = Case::new("gray", fault, 0.0);
+            // The systems mostly wait, so they can run at the same time.
+            let runs = peers
+                .iter()
+                .map(|(peer, binary)| measure(peer, binary, fault));
+            for ((peer, _), figures) in peers.iter().zip(join_all(runs).await) {
+                bench.record(case.by(peer, round).with(figures?))?;
+            }
         }
     }
     Ok(())

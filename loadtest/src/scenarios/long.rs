@@ -1,119 +1,163 @@
-//! Half of the maximum load for a long time: memory, disk and latency.
+//! New names, and sidecars that come and go, for a long time: where memory, open files and disk use level off.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::ensure;
+use futures::future::try_join_all;
+use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
 
-use super::bench::{Bench, Case};
-use super::bench::{loaded, number};
+use super::bench::{Bench, Case, number};
 use super::options::LONG_SECONDS;
-use crate::measure::load;
-use crate::measure::outcome::Outcome;
+use crate::clients::{Protocol, unique};
+use crate::measure::load::{self, Target};
 use crate::measure::plan::{Locks, Pace, Plan};
 use crate::measure::scrape::SNAPSHOTS;
-use crate::measure::{probe, usage};
-use crate::peers::sidelock::{Cluster, ClusterUse, WITHOUT_DELEGATIONS};
+use crate::measure::usage;
+use crate::peers::sidelock::{Cluster, Pod, PodOptions};
 
-const WORKERS: usize = 64;
-/// The pause between two syncs of the probe, so that it hardly loads the disk.
-const PROBE_PAUSE: Duration = Duration::from_millis(100);
+/// Pairs a second. The durable claims fill the nodes' record of ended ids within 22 minutes.
+const LOADS: [(&str, Protocol, f64); 3] = [
+    ("sidelock-durable", Protocol::SidelockDurable, 100.0),
+    ("sidelock-kept", Protocol::Sidelock, 25.0),
+    ("sidelock-redis", Protocol::Redis, 25.0),
+];
+const WORKERS: usize = 32;
+const POD_LIFETIME: Duration = Duration::from_secs(3);
+const LOCKS_PER_POD: usize = 10;
+const SAMPLES: u32 = 600;
+/// The report has the greatest values in each of so many periods.
+const PERIODS: usize = 6;
+
+type Series = BTreeMap<String, Vec<f64>>;
 
 pub async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let measured = Duration::from_secs(bench.options.seconds.unwrap_or(LONG_SECONDS));
-    let mut cluster = Cluster::start(&bench.systems.binaries().sidelock).await?;
-    let pods = cluster.pods(1, WITHOUT_DELEGATIONS).await?;
-    let part = ClusterUse {
-        cluster: &cluster,
-        pods: &pods,
-    };
-    let plan = Plan::closed(WORKERS, Duration::from_secs(3));
-    let peak = load::run(&part.target(), &plan).await?;
-    let half = peak.figures().get("pairs_per_s").copied().unwrap_or(0.0) / 2.0;
-    let plan = Plan {
-        pace: Pace::Open { per_second: half },
-        locks: Locks::Own("long".to_owned()),
-        warm_up: Duration::from_secs(2),
-        ..Plan::closed(WORKERS * 4, measured)
-    };
-    bench.show_progress(&format!("{half:.0} pairs/s for {} s", measured.as_secs()));
-    let folder = crate::peers::scratch("disk")?;
-    let path = folder.path().to_owned();
-    let probe = tokio::task::spawn_blocking(move || probe::fdatasync(&path, measured, PROBE_PAUSE));
-    let case = Case::new("long", "half load", 0.0);
-    let label = case.by("sidelock", 0);
-    let target = part.target();
-    let (done, series) = tokio::join!(
-        loaded(&label, &target, &part, &plan),
-        sampled(&part, measured)
+    ensure!(!measured.is_zero(), "--seconds must be above 0");
+    let mut cluster = Cluster::launch_with_tls(&bench.systems.binaries().sidelock)?;
+    bench.note_version("sidelock", cluster.version())?;
+    let pod = cluster.pod_as(PodOptions::injected()).await?;
+    let nodes = Vec::from_iter(
+        cluster
+            .nodes
+            .iter()
+            .map(|it| (it.process.pid(), it.data.clone())),
     );
-    let (outcome, mut run) = done?;
-    run.figures.insert("half_load_per_s".to_owned(), half);
-    let tail = |of: &Outcome| Some(of.acquire.percentile(99.9)? / of.acquire.percentile(50.0)?);
-    if let Some(tail) = tail(&outcome) {
-        run.figures.insert("p999_of_p50".to_owned(), tail);
-    }
-    for (name, values) in &series {
-        // The first third is the warm-up. Means, because the size of the log drops whenever old entries are removed.
-        let third = values.len() / 3;
-        let mean = |part: &[f64]| part.iter().sum::<f64>() / number(part.len());
-        if let Some(late) = values.last().filter(|_| third > 0) {
-            let (middle, last) = (&values[third..2 * third], &values[2 * third..]);
-            run.figures
-                .insert(format!("{name}_growth"), mean(last) / mean(middle));
-            run.figures.insert(format!("{name}_end"), *late);
-        }
-    }
-    let disks = series.iter().filter(|(name, _)| name.ends_with("_disk_mb"));
-    let sizes = disks.flat_map(|(_, sizes)| sizes.iter().copied());
-    run.figures
-        .insert("disk_mb_max".to_owned(), sizes.fold(0.0, f64::max));
-    let nodes = cluster.counters().await;
-    let snapshots = nodes.iter().filter_map(|node| node.get(SNAPSHOTS).copied());
-    run.figures
-        .insert("snapshots".to_owned(), snapshots.fold(0.0, f64::max));
-    run.series = series;
-    bench.record(run)?;
-    let disk = Outcome {
-        acquire: probe.await??,
-        seconds: measured.as_secs_f64(),
-        ..Outcome::default()
-    };
-    let mut run = case.by("fdatasync", 0).latencies(&disk);
-    if let Some(tail) = tail(&disk) {
-        run.figures.insert("p999_of_p50".to_owned(), tail);
-    }
+    let case = Case::new("long", "whole run", 0.0);
+    let loads = LOADS.map(async |(peer, protocol, per_second)| {
+        let url = if protocol == Protocol::Redis {
+            &pod.redis
+        } else {
+            &pod.url
+        };
+        let plan = Plan {
+            pace: Pace::Open { per_second },
+            locks: Locks::New("long".to_owned()),
+            warm_up: Duration::ZERO,
+            ..Plan::closed(WORKERS, measured)
+        };
+        let outcome = load::run(
+            &Target {
+                protocol,
+                urls: vec![url.clone()],
+            },
+            &plan,
+        )
+        .await?;
+        anyhow::Ok(case.by(peer, 0).run(&outcome))
+    });
+    let (runs, (pods, errors), series) = tokio::join!(
+        try_join_all(loads),
+        replace_pods(&mut cluster, measured),
+        sample(&pod, &nodes, measured / SAMPLES)
+    );
+    runs?.into_iter().try_for_each(|it| bench.record(it))?;
+    record_periods(bench, &series, measured)?;
+    let counters = cluster.counters().await;
+    let snapshots = counters.iter().filter_map(|it| it.get(SNAPSHOTS).copied());
+    let mut run = case.by("sidelock", 0).figures([
+        ("sample_s", (measured / SAMPLES).as_secs_f64()),
+        ("pods", number(pods)),
+        ("snapshots", snapshots.fold(0.0, f64::max)),
+    ]);
+    (run.series, run.errors) = (series, errors);
     bench.record(run)
 }
 
-/// Memory and disk of every process each second, at most 1,200 samples.
-async fn sampled(part: &ClusterUse<'_>, measured: Duration) -> BTreeMap<String, Vec<f64>> {
-    let every = Duration::from_secs(1).max(measured / 1200);
+fn record_periods(bench: &mut Bench, series: &Series, measured: Duration) -> anyhow::Result<()> {
+    let length = SAMPLES as usize / PERIODS;
+    for period in 0..PERIODS {
+        let end = measured.as_secs_f64() * number(period + 1) / number(PERIODS);
+        let greatest = series.iter().map(|(name, values)| {
+            let values = values.iter().skip(period * length).take(length);
+            (name.clone(), values.copied().fold(0.0, f64::max))
+        });
+        let case = Case::new("long", format!("until {end:.0} s"), end);
+        bench.record(case.by("sidelock", 0).with(greatest))?;
+    }
+    Ok(())
+}
+
+/// Runs one short-lived sidecar after the other. Returns their number and their errors.
+async fn replace_pods(cluster: &mut Cluster, measured: Duration) -> (usize, BTreeMap<String, u64>) {
     let until = BootClock.now() + measured;
-    let mut series: BTreeMap<String, Vec<f64>> = BTreeMap::new();
-    let mut add = |name: String, value: f64| {
-        // One decimal is enough and keeps the raw data small.
-        series
-            .entry(name)
-            .or_default()
-            .push((value * 10.0).round() / 10.0);
-    };
+    let (mut count, mut errors) = (0, BTreeMap::new());
     while BootClock.now() < until {
-        for pod in part.pods {
-            add(
-                "sidecar_rss_mb".to_owned(),
-                usage::rss_mb(pod.process.pid()),
-            );
+        count += 1;
+        if let Err(error) = run_short_lived_pod(cluster, count % 2 == 0).await {
+            *errors.entry(format!("{error:#}")).or_default() += 1;
+            tokio::time::sleep(POD_LIFETIME).await;
         }
-        for (place, node) in part.cluster.nodes.iter().enumerate() {
-            let place = place + 1;
-            add(
-                format!("core{place}_rss_mb"),
-                usage::rss_mb(node.process.pid()),
-            );
-            add(format!("core{place}_disk_mb"), usage::disk_mb(&node.data));
+    }
+    (count, errors)
+}
+
+/// A pod that is killed still holds its locks.
+async fn run_short_lived_pod(cluster: &mut Cluster, is_killed: bool) -> anyhow::Result<()> {
+    let mut pod = cluster.pod_as(PodOptions::injected()).await?;
+    for _ in 0..LOCKS_PER_POD {
+        if is_killed {
+            let claim = pod
+                .claim(&json!({"lock": unique(), "ttl_ms": 10_000}))
+                .await?;
+            ensure!(claim.is_some(), "a free lock was refused");
+        } else {
+            pod.touch(&unique()).await?;
         }
-        tokio::time::sleep(every).await;
+    }
+    tokio::time::sleep(POD_LIFETIME).await;
+    let end = move || {
+        match is_killed {
+            true => pod.process.kill(),
+            false => pod.process.terminate()?,
+        }
+        Ok(std::fs::remove_dir_all(&pod.state)?)
+    };
+    tokio::task::spawn_blocking(end).await?
+}
+
+/// `nodes` has their process ids and data directories. Each sample is that of the node with the greatest value.
+async fn sample(pod: &Pod, nodes: &[(u32, PathBuf)], interval: Duration) -> Series {
+    let sidecar = [(pod.process.pid(), pod.state.clone())];
+    let mut ticks = tokio::time::interval(interval);
+    let mut series = Series::new();
+    for _ in 0..SAMPLES {
+        ticks.tick().await;
+        for (role, processes) in [("sidecar", &sidecar[..]), ("node", nodes)] {
+            let mut add = |name: &str, of: fn(&(u32, PathBuf)) -> f64| {
+                let value = processes.iter().map(of).fold(0.0, f64::max);
+                // One decimal is enough and keeps the raw data small.
+                series
+                    .entry(format!("{role}_{name}"))
+                    .or_default()
+                    .push((value * 10.0).round() / 10.0);
+            };
+            add("rss_mb", |(pid, _)| usage::rss_mb(*pid));
+            add("files", |(pid, _)| number(usage::open_files(*pid)));
+            add("disk_mb", |(_, folder)| usage::disk_mb(folder));
+        }
     }
     series
 }

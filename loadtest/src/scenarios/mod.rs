@@ -240,7 +240,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "long",
-        about: "half load for a long time",
+        about: "new names, and sidecars that come and go, for a long time",
         from: Form::Full,
         run: |bench| Box::pin(long::run(bench)),
     },

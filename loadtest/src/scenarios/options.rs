@@ -14,7 +14,7 @@ pub const LONG_SECONDS: u64 = 1200;
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ScenarioOptions {
-    /// Rounds of each run [default: 3; 9 in `new-names`, `steady` and `queue`; 1 in the form smoke and in `goodput`, `burst` and `give-up`]
+    /// Rounds of each run [default: 3; 9 in `new-names`, `steady` and `queue`; 21 in `failover` of the form full; 1 in the form smoke and in `gray`, `goodput`, `burst` and `give-up`]
     #[arg(long)]
     pub rounds: Option<usize>,
     /// Duration of `long` [default: 1200], and of the kinds hour-pairs and durable-pairs of `footprint` [default: 10]
@@ -53,7 +53,7 @@ pub struct ScenarioOptions {
     /// Time that is added to each sync in `distance` [default: 2]
     #[arg(long, value_parser = clap::value_parser!(u64).range(..=100))]
     sync_ms: Option<u64>,
-    /// Run only the cases of `distance` whose names contain one of these texts
+    /// Run only the cases of `distance` and `gray` whose names contain one of these texts
     #[arg(long, value_delimiter = ',')]
     cases: Vec<String>,
 }

@@ -81,7 +81,7 @@ pub async fn run_goodput(bench: &mut Bench) -> anyhow::Result<()> {
         // Each worker has a second to clean up before its next job is due.
         let workers = jobs_in(wait + Duration::from_secs(1), per_second);
         for round in 0..bench.options.rounds.unwrap_or(1) {
-            for (entrant, _) in &entrants {
+            for (entrant, own_capacity) in &entrants {
                 let plan = Plan {
                     // At twice the capacity, the first waiter gives up after this time.
                     warm_up: 2 * wait,
@@ -89,9 +89,11 @@ pub async fn run_goodput(bench: &mut Bench) -> anyhow::Result<()> {
                     limit: Some(timeout(wait)),
                     ..patient(workers, measured)
                 };
-                let (_, run) = entrant
+                let (_, mut run) = entrant
                     .measure(bench, (&case, round), ClaimKind::Session, &plan)
                     .await?;
+                let share = run.figures["pairs_per_s"] / own_capacity;
+                run.figures.insert("share_kept".to_owned(), share);
                 bench.record(run)?;
             }
         }

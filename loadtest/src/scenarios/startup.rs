@@ -44,6 +44,7 @@ async fn sidecar(bench: &mut Bench, round: usize) -> anyhow::Result<()> {
     let run = case.by("sidelock", round).figures([
         ("ready_ms", took.as_secs_f64() * 1e3),
         ("idle_rss_mb", usage::rss_mb(pod.process.pid())),
+        ("idle_heap_mb", usage::heap_mb(pod.process.pid())),
     ]);
     bench.record(run)?;
     let memory = cluster

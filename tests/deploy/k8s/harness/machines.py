@@ -55,6 +55,11 @@ class Machines:
         finally:
             run(*iptables, "--delete", *rule)
 
+    def failing_probes(self, pod, port):
+        """The kubelet cannot reach this port of the pod, but other pods can."""
+        rule = ("OUTPUT", "--destination", pod["status"]["podIP"], "--protocol", "tcp", "--dport", str(port), "--jump", "REJECT")
+        return self.iptables_rule(pod["spec"]["nodeName"], "filter", *rule)
+
     def rotate_token_key(self):
         """Restarts the API server with a new signing key and a new issuer. Returns the issuer."""
         def issuer():

@@ -57,7 +57,7 @@ def failed_hook(world):
         release.delete_nodes(1, 2)
         done = release.attempt_upgrade({"core": {"replicas": 1}, "keeper": {"shrinkSeconds": 30}})
         world.ok("the upgrade fails, and Helm names the hook", done.returncode != 0 and "sidelock-hook" in done.stderr, done.stdout + done.stderr)
-        log = shell(readme_command("kubectl -n sidelock logs job/"), world.checkout)
+        log = shell(readme_command("kubectl -n sidelock logs job/sidelock-hook"), world.checkout)
         cause = log.strip().rpartition("\n")[2]
         world.ok("the last line of the hook's log has the cause", "lead" in cause or "quorum" in cause, log)
         world.ok("the StatefulSet is unchanged", release.get("statefulset", CORE)["spec"]["replicas"] == 3)

@@ -117,9 +117,9 @@ FINE = [with_another_field, with_another_optional_field_of_a_request, with_anoth
 
 
 def breaking(oasdiff, old, new):
-    """Returns the breaking changes as lines of text."""
+    """Returns the breaking changes as lines of text. A field may move between the parts of an `allOf`, because clients see their sum."""
     done = subprocess.run(
-        [oasdiff, "breaking", "--fail-on", "WARN", "--severity-levels", LEVELS, "--format", "singleline", old, new],
+        [oasdiff, "breaking", "--flatten-allof", "--fail-on", "WARN", "--severity-levels", LEVELS, "--format", "singleline", old, new],
         capture_output=True, text=True, timeout=180,
     )
     if done.returncode not in (0, 1) or (done.returncode == 1 and not done.stdout.strip()):

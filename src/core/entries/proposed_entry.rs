@@ -57,7 +57,6 @@ pub struct ProposedEntry {
     /// Its span is recorded only if one of the operations is traced.
     pub local: Arc<LocalProposal>,
     pub started: Instant,
-
     command_count: usize,
 }
 
@@ -168,7 +167,7 @@ impl ReplyTo {
             }
             Self::Operation(pending) => {
                 let answer = convert::operation_not_leader(pending.claim.seq);
-                pending.outbox.push_reply(answer);
+                pending.outbox.push_reply(pending.claim.session, answer);
             }
             Self::Caller(sender, _) => drop(sender.send(Err(error))),
             Self::Nobody => {}
@@ -185,7 +184,7 @@ impl ReplyTo {
                 telemetry.record_reply(pending.kind, pending.claim, &reply);
                 let mut reply = convert::encode_operation_reply(pending.claim.seq, &reply);
                 reply.delegation_unearned = !entry.earned.contains(&pending.claim);
-                pending.outbox.push_reply(reply);
+                pending.outbox.push_reply(pending.claim.session, reply);
             }
             (Self::Renewal(..) | Self::Operation(_), other) => {
                 unreachable!("a request of a session has the reply {other:?}")

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::sidecar_version::SidecarVersion;
 use crate::reports::observed_waits::DueReport;
+use sidelock_leader::requests::sessions::expects_reply;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{Seq, SessionId, SessionKey};
 use sidelock_table::views::session_listing::ListedSession;
@@ -48,6 +49,8 @@ pub struct StreamOutbox {
 #[derive(Debug, Default)]
 struct PendingItems {
     end: Option<StreamEnd>,
+    /// The session of the last attach.
+    session: Option<SessionId>,
     /// The part of an attach reply that is not sent yet.
     attached: Option<ListedSession>,
     /// The sidecar may lack changes of the [`super::policy_feed::PolicyFeed`].
@@ -103,7 +106,17 @@ impl StreamOutbox {
         self.push(|pending| pending.renewals.push_back(reply));
     }
 
-    pub fn push_reply(&self, reply: v1::OperationReply) {
+    /// For a proposed operation of this session.
+    pub fn push_reply(&self, session: SessionId, reply: v1::OperationReply) {
+        self.push(|pending| {
+            if expects_reply(pending.session, session) {
+                pending.replies.push_back(reply);
+            }
+        });
+    }
+
+    /// For an operation that is not proposed.
+    pub fn push_refusal(&self, reply: v1::OperationReply) {
         self.push(|pending| pending.replies.push_back(reply));
     }
 
@@ -149,6 +162,7 @@ impl StreamOutbox {
         self.push(|pending| {
             pending.events.clear();
             pending.replies.clear();
+            pending.session = Some(listed.header.session);
             pending.attached = Some(listed);
             pending.is_feed_due = true;
         });
@@ -445,9 +459,12 @@ mod tests {
     #[test]
     fn a_new_session_gets_no_replies_of_the_one_before() {
         let (streams, outbox) = (SessionStreams::default(), Arc::new(StreamOutbox::default()));
-        outbox.push_reply(v1::OperationReply::default());
+        let reply = |seq| convert::operation_not_leader(Seq(seq));
+        outbox.push_reply(SessionId(1), reply(51));
         streams.take_over(KEY, &outbox);
         assert!(streams.attach(KEY, &outbox, empty_session()));
+        outbox.push_reply(SessionId(1), reply(52));
+        outbox.push_reply(SESSION, reply(1));
         outbox.push_renewal(v1::RenewalReply::default());
         let frames = [(); 2].map(|()| {
             let mut frame = v1::CoreFrame::default();
@@ -455,6 +472,7 @@ mod tests {
             frame
         });
         assert!(frames[0].attached.is_some());
-        assert_eq!((frames[1].renewals.len(), frames[1].replies.len()), (1, 0));
+        assert_eq!(frames[1].renewals.len(), 1);
+        assert_eq!(frames[1].replies, [reply(1)]);
     }
 }

@@ -584,7 +584,7 @@ impl SidecarStream {
     ) {
         let proposer = self.table.proposer();
         match self.gate.refusal(role, &operation) {
-            Some(reply) => self.outbox.push_reply(reply),
+            Some(reply) => self.outbox.push_refusal(reply),
             None => proposer.enqueue_operation(operation, is_async, span, self.origin()),
         }
     }

@@ -79,6 +79,12 @@ impl SessionGate {
     }
 }
 
+/// Whether a stream still gets the reply to an operation of this session. The request for the next session can pass such an
+/// operation in the leader's queue. A reply names no session, so the sidecar would read `UnknownSession` as the end of the new one.
+pub fn expects_reply(attached: Option<SessionId>, operated: SessionId) -> bool {
+    attached.is_none_or(|it| it == operated)
+}
+
 /// Applies the limits to a request for a session, and gives it the verified identity in place of the one that the sidecar sent.
 pub fn verify_open(rights: &dyn ClaimRights, open: &mut OpenSession) {
     open.ttl_ms = open.ttl_ms.min(millis_u32(SESSION_TTL_MAX));

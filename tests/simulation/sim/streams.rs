@@ -8,7 +8,7 @@ use sidelock_leader::proposals::next_entry::Proposal;
 use sidelock_leader::proposals::proposal_queue::{ReplyReceiver, SidecarKey};
 use sidelock_leader::requests::call::{Call, Caller, Progress, Step};
 use sidelock_leader::requests::rights::ClaimRights;
-use sidelock_leader::requests::sessions::{SessionGate, verify_open};
+use sidelock_leader::requests::sessions::{SessionGate, expects_reply, verify_open};
 use sidelock_leader::requests::wait::{Wait, WaitEnd, Watched};
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::{Command, OpenSession, Renewal, SequencedOperation};
@@ -197,6 +197,8 @@ impl World {
                 let reply = convert::encode_renewal_reply(it.session, it.number, &replies[0]);
                 self.send(pod, |it| it.renewals.push(reply));
             }
+            (Some(Request::Operation(claim)), _)
+                if !expects_reply(self.pods[pod].at_node.gate.session(), claim.session) => {}
             (Some(Request::Operation(claim)), Reply::Operated(reply)) => {
                 let mut reply = convert::encode_operation_reply(claim.seq, &reply);
                 reply.delegation_unearned = !self.log.earned.contains(&claim);

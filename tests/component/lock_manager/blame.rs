@@ -9,7 +9,8 @@ use sidelock_platform::clock::Instant;
 use sidelock_sidecar::cluster_client::frame::IncomingFrame;
 use sidelock_sidecar::service::{ClaimError, ClaimRequest, LockContention};
 use sidelock_table::claim::{AppInfo, ClaimInfo, ClaimSummary, Mode};
-use sidelock_table::id::Seq;
+use sidelock_table::id::{Revision, Seq};
+use sidelock_table::reply::OperationReply;
 use sidelock_table::views::contention::WaitReport;
 use sidelock_telemetry::blame::{Hold, HoldLog};
 
@@ -198,6 +199,25 @@ fn a_timeout_names_the_present_holder_and_its_lock_and_blames_the_long_one() {
     assert_eq!(
         (blame.hold.claim.info.claim_id, blame.blocked_for),
         (id("long"), ms(800))
+    );
+}
+
+#[test]
+fn a_timeout_does_not_guess_the_holder_if_the_cluster_is_late() {
+    let mut bench = Bench::open();
+    let caller = bench.claim_later("w", waiting("a", 1_000));
+    let (seq, _) = bench.last_acquire();
+    let queued = OperationReply::Queued {
+        revision: Revision(500),
+        ahead: 1,
+        blocked_by: Some(hold("first", "quick", 0, 10).claim),
+    };
+    bench.reply(seq, queued);
+    bench.pass(1_100);
+    let timeout = timeout_of(bench.claim_result(caller));
+    assert!(
+        timeout.holder.is_none() && timeout.blame.is_none(),
+        "{timeout:?}"
     );
 }
 

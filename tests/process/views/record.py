@@ -15,6 +15,7 @@ Period = tuple[float, float]
 
 SLACK = 0.02  # on both sides of each duration, for rounding and for clocks that a server reads once for several events
 AGE_RESOLUTION = 0.1  # a node measures a hold by the age of its revision, which is up to so much too small
+DECISION_GRACE = 0.1  # a sidecar delays a timeout by at most so much, while it waits for the cluster (rule H1)
 LONG_WAIT = 1.0  # from this length on, a wait gets the span `lock.long_wait`
 
 
@@ -80,6 +81,11 @@ class Claim:
         return self.queued < math.inf
 
     @property
+    def is_late_timeout(self) -> bool:
+        """The sidecar may have given up on the cluster's reply, which has the holder and the blocker."""
+        return self.outcome == "wait-timeout" and self.decided - self.asked >= self.fields["wait_ms"] / 1000 + DECISION_GRACE
+
+    @property
     def has_held(self) -> bool:
         return self.outcome == "granted"
 
@@ -115,6 +121,12 @@ class Record:
     def wait(self, claim: Claim) -> Interval:
         return Interval((claim.queued, self.decision(claim)[0]), (claim.asked, claim.decided))
 
+    def wait_at_leader(self, claim: Claim) -> Interval:
+        """A claim leaves the queue before its timeout, by twice the cluster's reply time. Rule H1 bounds that lead."""
+        (queued, end), possible = self.wait(claim)
+        lead = min(claim.fields["wait_ms"] / 1000 / 4, 1) if claim.outcome == "wait-timeout" else 0
+        return Interval((queued, end - lead), possible)
+
     def hold(self, claim: Claim) -> Interval:
         # The cluster learns of the end of a delegated hold after the app, but before the next grant.
         waiters = [it for it in self.holders(claim.lock) if claim.conflicts_with(it) and it.asked < claim.ended and claim.ending < it.decided]
@@ -131,10 +143,10 @@ class Record:
     def holders_during(self, lock: str, period: Period) -> list[Claim]:
         return [it for it in self.holders(lock) if self.hold(it).overlap(Interval(period, period)).most > 0]
 
-    def blockers(self, waiter: Claim) -> dict[Claim, Range]:
+    def blockers(self, waiter: Claim, at_leader: bool = False) -> dict[Claim, Range]:
         """The longest hold of the service that held the lock for most of the wait, with its part of the wait.
         There are several if the apps' clocks cannot tell them apart."""
-        wait = self.wait(waiter)
+        wait = self.wait_at_leader(waiter) if at_leader else self.wait(waiter)
         services: dict[str, dict[Claim, Range]] = {}
         for holder in self.holders_during(waiter.lock, wait.possible):
             if holder is not waiter:

@@ -1,6 +1,7 @@
 """What the apps do. Each scene has a lock and a class of its own. The seed chooses services, queues, times and sampling."""
 
 import concurrent.futures
+import contextlib
 import time
 from typing import Any
 
@@ -153,6 +154,25 @@ def contend(deployment: Deployment, seed: int) -> None:
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         for running in [pool.submit(play, Scene(team, play.__name__, seed)) for team, play in plays]:
             running.result()
+
+
+def suffer_stall(deployment: Deployment, seed: int) -> None:
+    """No entry commits while two waits end. The holder that they saw at their start has long gone."""
+    scene, cluster = Scene(deployment.teams[0], "stalls", seed), deployment.cluster
+    followers = cluster.others(cluster.wait_for_leader())
+    first = scene.take(scene.any_fast())
+    scene.enqueue(scene.team.slow)
+    end = time.monotonic() + 3
+    waiters = [scene.enqueue(scene.any_fast(), int(1000 * (end - time.monotonic())), **fields) for fields in ({}, DURABLE)]
+    slow = scene.hand_over(first)
+    time.sleep(max(end - 0.3 - time.monotonic(), 0))
+    with contextlib.ExitStack() as stall:
+        for node in followers:
+            stall.enter_context(node.frozen())
+        for claim in waiters:
+            scene.expect("wait-timeout", claim)
+    assert any(it.is_late_timeout for it in waiters), "the stall has delayed no timeout"
+    scene.release(slow)
 
 
 def suffer_outage(deployment: Deployment, seed: int) -> None:

@@ -63,6 +63,11 @@ impl Step<'_> {
 
     /// For a wait that times out now. Replaces the holder from the start of the wait if a later one is known.
     pub fn explain_timeout(&self, key: ClaimKey, claim: &Claim, contention: &mut LockContention) {
+        // The leader's report is late, and the lock may have had many holders since the last one that is known here.
+        if claim.is_withdrawing() && !self.blockers.has_report(key) {
+            contention.holder = None;
+            return;
+        }
         let locks = &claim.request.locks;
         contention.blame = self.blame(key, claim).map(Box::new);
         if let Some((_, hold)) = self.local_holder(key, claim) {

@@ -43,6 +43,7 @@ def _compare_samples(record: Record, claims: list[Claim], shown: Json, scope: st
         claim = waiters[sample["owner"]]
         check.within_ms(f"{scope}: a sample has the time waited", claim, sample["waited_ms"], record.wait(claim).length)
         # Views show only the start of a durable claim's id.
-        parts, behind = {it.claim_id[:8]: part for it, part in record.blockers(claim).items()}, sample.get("behind", "")[:8]
+        parts = {it.claim_id[:8]: part for it, part in record.blockers(claim, at_leader=scope == "cluster").items()}
+        behind = sample.get("behind", "")[:8]
         if check.among(f"{scope}: a sample names its blocker", claim, behind, parts):
             check.within_ms(f"{scope}: a sample has the blocker's part", claim, sample.get("behind_ms"), parts[behind])

@@ -9,6 +9,8 @@ def compare(deployment: Deployment, team: Team, check: Comparison) -> None:
         if claim.outcome not in ("wait-timeout", "lock-held"):
             continue
         shown, during = claim.problem.get("holder", {}), team.record.decision(claim)
+        if claim.is_late_timeout and not shown:
+            continue
         named = shown.get("owner"), shown.get("app", {}).get("service")
         holders = {(it.owner, it.service): it for it in team.record.holders_during(claim.lock, during)}
         if not check.among(f"{claim.outcome} names the present holder", claim, named, holders):

@@ -69,10 +69,12 @@ def _compare_wait(record: Record, claim: Claim, span: Span, check: Comparison) -
 
 
 def _compare_blocker(record: Record, claim: Claim, span: Span, received: dict[str, list[Span]], check: Comparison) -> None:
-    blockers = record.blockers(claim)
+    blockers = record.blockers(claim, at_leader=span.name == "lock.wait")
     service, owner, duration = (span.attributes.get(f"lock.holder.{it}") for it in ("service", "owner", "duration"))
     if (claim.outcome, span.name) == ("hang-up", "lock.acquire"):  # The span ends before the leader reports.
         check.equal("lock.acquire guesses no blocker after a hang-up", claim, service, None)
+        return
+    if claim.is_late_timeout and (span.name, service) == ("lock.acquire", None):
         return
     if not check.among(f"{span.name} names the service that blocked it most", claim, service, {it.service for it in blockers}):
         return

@@ -155,6 +155,7 @@ async fn sample(pod: &Pod, nodes: &[(u32, PathBuf)], interval: Duration) -> Seri
                     .push((value * 10.0).round() / 10.0);
             };
             add("rss_mb", |(pid, _)| usage::rss_mb(*pid));
+            add("heap_mb", |(pid, _)| usage::heap_mb(*pid));
             add("files", |(pid, _)| number(usage::open_files(*pid)));
             add("disk_mb", |(_, folder)| usage::disk_mb(folder));
         }

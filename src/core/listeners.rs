@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use futures::stream::{BoxStream, StreamExt};
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -194,7 +194,8 @@ impl ListenerLimits {
             socket: listener,
             slots: ConnectionLimit::new(self.grpc, 0),
             dispatcher: ConnectionDispatcher::new(tls, raft, edge, edge_delay.clone())?,
-            for_raft: for_raft.boxed(),
+            // Only these connections end with the other node's process. One without the mark may come from a proxy.
+            for_raft: for_raft.map_ok(Connection::with_close_guard).boxed(),
             for_edge: for_edge.boxed(),
         })
     }

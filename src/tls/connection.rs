@@ -1,9 +1,10 @@
 //! An accepted connection, with or without TLS, and the identity of its client.
 
+use std::any::Any;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use sidelock_platform::connection_limit::{BusySlot, ConnectionSlot};
 pub(super) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The client of a connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct ConnectionInfo {
     pub address: SocketAddr,
     /// Whether the connection uses TLS.
@@ -35,6 +36,8 @@ pub struct ConnectionInfo {
     pub expires_at: Option<Duration>,
     /// The certificates that prove that identity.
     pub chain: Option<Arc<ClientChain>>,
+    /// See [`Connection::with_close_guard`].
+    pub close_guard: Option<Arc<OnceLock<Box<dyn Any + Send + Sync>>>>,
 }
 
 /// `Left` without TLS, `Right` with TLS.
@@ -69,6 +72,13 @@ impl Connection {
     /// The server reads these bytes first.
     pub(super) fn with_unread(self, unread: Bytes) -> Self {
         Self { unread, ..self }
+    }
+
+    /// Lets a handler store a value that is dropped when the connection and its requests have ended.
+    #[must_use]
+    pub fn with_close_guard(mut self) -> Self {
+        self.info.close_guard = Some(Arc::default());
+        self
     }
 
     /// Reads fail once the authority of the client's certificate is no longer trusted.

@@ -143,6 +143,7 @@ impl ConnectionDispatcher {
                     identity: None,
                     expires_at: None,
                     chain: None,
+                    close_guard: None,
                 };
                 let connection = Connection::new(PlainOrTls::Left(socket), info, slot);
                 (destination, connection.with_unread(first_bytes))

@@ -154,5 +154,6 @@ pub(super) fn client_info(stream: &TlsStream<TcpStream>, peer: SocketAddr) -> Co
             .map(|it| Arc::new(ClientChain::from_der(it))),
         identity,
         expires_at: expires_at.map(identity::since_1970),
+        close_guard: None,
     }
 }

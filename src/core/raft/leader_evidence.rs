@@ -38,7 +38,7 @@ pub struct AppendStreamGuard {
 }
 
 impl LeaderEvidence {
-    /// Records that the node with this Raft id has opened a stream of appends.
+    /// Records that the node with this Raft id has opened a stream of appends, or a connection for its heartbeats.
     pub fn open_stream(&self, sender: u64) -> AppendStreamGuard {
         let streams = self.streams.clone();
         streams.send_modify(|counts| *counts.entry(sender).or_default() += 1);

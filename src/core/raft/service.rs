@@ -21,6 +21,7 @@ use crate::raft_types::TypeConfig;
 use crate::storage::data_dir::Storage;
 use crate::storage::snapshot_file::{IncomingSnapshot, Snapshot, SnapshotFile};
 use crate::timings::timer_now;
+use sidelock_tls::connection::ConnectionInfo;
 use sidelock_wire::v1;
 use sidelock_wire::v1::raft_server::{Raft, RaftServer};
 
@@ -107,9 +108,9 @@ impl Raft for RaftService {
         &self,
         request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendReply>, Status> {
-        let request = request.into_inner();
-        let group = check_route(&self.group, request.route.as_ref())?;
-        let rpc = messages::append_from_proto(&request).map_err(malformed_status)?;
+        let group = check_route(&self.group, request.get_ref().route.as_ref())?;
+        count_connection_as_stream(&group, &request);
+        let rpc = messages::append_from_proto(request.get_ref()).map_err(malformed_status)?;
         // openraft replies without waiting for the entries that are not durable yet.
         let result = append(&group, rpc).await?;
         // A leader must not count on this node.
@@ -237,6 +238,17 @@ fn vote_request(
 ) -> Result<VoteRequest<TypeConfig>, Status> {
     let own_vote = group.raft().server_metrics().borrow_watched().vote;
     messages::vote_request_from_proto(request, own_vote).map_err(malformed_status)
+}
+
+/// A follower that has restarted or caught up gets no stream of appends until the next entry. In an idle cluster, only the
+/// connection of the heartbeats shows it that the leader's process has ended.
+fn count_connection_as_stream(group: &RaftGroup, heartbeat: &Request<v1::AppendRequest>) {
+    if let Some(connection) = heartbeat.extensions().get::<ConnectionInfo>()
+        && let Some(guard) = &connection.close_guard
+        && let Some(route) = &heartbeat.get_ref().route
+    {
+        guard.get_or_init(|| Box::new(group.leader_evidence().open_stream(route.from)));
+    }
 }
 
 /// Passes a stream of appends to the group, and returns the stream of its replies.

@@ -105,6 +105,7 @@ impl Server {
                 identity: None,
                 expires_at: None,
                 chain: None,
+                close_guard: None,
             };
             return self.serve_connection(socket, Some(peer), &slot).await;
         };

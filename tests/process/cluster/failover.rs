@@ -1,5 +1,6 @@
 //! Followers replace a leader whose process has ended without waiting for a timeout, and keep one that is healthy.
 
+use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::proxy::Proxy;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
@@ -43,6 +44,30 @@ async fn followers_elect_at_once_when_the_leader_is_killed() {
             cluster.start(leader, &[]);
         }
         assert_ne!(count_in_logs(&cluster, nodes, EARLY_ELECTION), 0);
+    }
+}
+
+#[tokio::test]
+async fn followers_elect_at_once_without_an_entry_since_their_restart() {
+    let with_tls = TestCluster::of(3).tls(Certificates::default());
+    for builder in [TestCluster::of(3), with_tls] {
+        let mut cluster = builder.spawn();
+        for _ in 0..5 {
+            cluster.until_ready().await;
+            let leader = cluster.leader().await;
+            for follower in (1..=3).filter(|it| *it != leader) {
+                cluster.kill(follower);
+                cluster.start(follower, &[]);
+                cluster.until_ready().await;
+            }
+            cluster.kill(leader);
+            cluster.leader_other_than(leader).await;
+            if count_in_logs(&cluster, 3, EARLY_ELECTION) > 0 {
+                break;
+            }
+            cluster.start(leader, &[]);
+        }
+        assert_ne!(count_in_logs(&cluster, 3, EARLY_ELECTION), 0);
     }
 }
 

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 use super::frame::StreamExpectation;
 use super::ping_delay::PingDelay;
-use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_wire::v1::tunnel_client::TunnelClient;
 use sidelock_wire::{HEARTBEAT_INTERVAL, v1};
 
@@ -217,6 +217,7 @@ impl Links {
         loop {
             let (before, was_leader) = (traffic.received_count(), expectation().is_leader);
             sleep(SILENCE_BEFORE_PING).await;
+            let mut overdue_at = BootClock.now();
             self.await_ping_delay().await;
             let now = expectation();
             let is_suspect = link.is_suspect.swap(false, Ordering::Relaxed);
@@ -236,7 +237,11 @@ impl Links {
                 if !self.ping_delay().time_left(BootClock.now()).is_zero() {
                     continue;
                 }
+                overdue_at = BootClock.now();
             } else if traffic.received_count() != before {
+                continue;
+            }
+            if !self.stays_silent(traffic, overdue_at).await {
                 continue;
             }
             let is_replaced = || {
@@ -254,6 +259,14 @@ impl Links {
                 .await
                 .ok();
         }
+    }
+
+    /// Waits for [`PingDelay::queue_time`]. False if a frame has come meanwhile.
+    async fn stays_silent(&self, traffic: &Traffic, overdue_at: Instant) -> bool {
+        let before = traffic.received_count();
+        let until = overdue_at + self.ping_delay().queue_time();
+        sleep(until.since(BootClock.now())).await;
+        traffic.received_count() == before
     }
 
     /// Pings the node. False if neither its answer nor a frame has come within [`PING_TIMEOUT`].
@@ -285,21 +298,36 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_silent_link_to_the_leader_stalls_and_ends_when_it_is_replaced() {
+    /// Returns the time until the link has ended.
+    async fn replace_silent_link(sidecar_count: u32, awaits_answer: bool) -> Duration {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = silent.local_addr().unwrap().to_string();
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let channel = endpoint.connect_lazy();
         let link = Link::new(channel, 1, address.into(), None, Arc::default());
-        let links = Links::default();
+        let (links, began) = (Links::default(), BootClock.now());
+        links.ping_delay().record_frame(began, sidecar_count, false);
         let expectation = || StreamExpectation {
             is_leader: !link.is_stalled(),
             has_other_leader: link.is_stalled(),
-            awaits_answer: false,
-            awaits_event: true,
+            awaits_answer,
+            awaits_event: !awaits_answer,
         };
         let replaced = links.detect_stalls(&link, expectation);
         timeout(20 * STALL_TIMEOUT, replaced).await.unwrap();
+        BootClock.now().since(began)
+    }
+
+    #[tokio::test]
+    async fn a_silent_link_to_the_leader_stalls_and_ends_when_it_is_replaced() {
+        assert!(replace_silent_link(1, false).await >= STALL_TIMEOUT);
+    }
+
+    #[tokio::test]
+    async fn a_leader_of_many_sidecars_gets_a_second_more_for_a_reply_or_a_heartbeat() {
+        for awaits_answer in [true, false] {
+            let took = replace_silent_link(10_000, awaits_answer).await;
+            assert!(took >= STALL_TIMEOUT + Duration::from_secs(1), "{took:?}");
+        }
     }
 }

@@ -12,6 +12,10 @@ const TIME_PER_SIDECAR: Duration = Duration::from_micros(500);
 const ATTACH_TIME_MAX: Duration = Duration::from_secs(8);
 /// The other nodes report the death of a leader to all sidecars within this fraction of the time to attach them.
 const REPORT_DIVISOR: u32 = 4;
+/// A node answers one renewal of each sidecar within this fraction of the time to attach them.
+const RENEWAL_DIVISOR: u32 = 5;
+/// With a longer time, a sidecar would turn read-only before it has a tunnel around a broken link.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub struct PingDelay {
@@ -41,6 +45,12 @@ impl PingDelay {
         self.until.since(now)
     }
 
+    /// How late a frame can be at a healthy node. Sidecars that have attached together also renew together, and the report of an
+    /// overload waits in the same queue. A ping costs the node more than a renewal, so early pings would prolong that queue.
+    pub fn queue_time(&self) -> Duration {
+        (self.attach_time / RENEWAL_DIVISOR).min(QUEUE_TIME_MAX)
+    }
+
     /// Attempts to reach a follower are spread over this time, so that it gets 1,000 a second.
     pub fn reconnect_spread(&self) -> Duration {
         self.attach_time * 4
@@ -63,5 +73,18 @@ mod tests {
         assert_eq!(left_ms(100, true), 50);
         assert_eq!(left_ms(10_000, true), 5_000);
         assert_eq!(left_ms(u32::MAX, true), 8_000);
+    }
+
+    #[test]
+    fn the_queue_time_grows_with_the_sidecars_up_to_a_second() {
+        let queue_ms = |sidecar_count| {
+            let mut delay = PingDelay::default();
+            delay.record_frame(Instant::default(), sidecar_count, false);
+            delay.queue_time().as_millis()
+        };
+        assert_eq!(
+            [1, 1_000, 10_000, u32::MAX].map(queue_ms),
+            [0, 100, 1_000, 1_000]
+        );
     }
 }

@@ -15,6 +15,7 @@ use super::operator::diagnostics::{contention, deadlocks, lock_order, sessions};
 use super::operator::{
     backup, claims, cluster, consents, drain, fleet, history, locks, policies, replay,
 };
+use super::scratch_dir::ScratchDir;
 use super::server::{core, dev, dev_process, injector, keeper, sidecar};
 use super::{certs, completion, drill, durable, healthcheck, openapi, print, run, ui};
 use crate::config::file::{self, OptionScope};
@@ -99,8 +100,9 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
 
 fn dispatch(command: Command) -> CommandResult {
     let logs = LogOptions::default();
+    let scratch = &mut ScratchDir::default();
     match command {
-        Command::Dev(args) => run_server("dev", args.log_options(), None, dev::run(args)),
+        Command::Dev(args) => run_server("dev", args.log_options(), None, dev::run(args, scratch)),
         Command::Core(args) => run_server("core", logs, None, core::run(args)),
         Command::Sidecar(args) => {
             run_server("sidecar", logs, Some(args.threads()), sidecar::run(args))
@@ -125,7 +127,7 @@ fn dispatch(command: Command) -> CommandResult {
         Command::Fleet(args) => run_client(fleet::run(args)),
         Command::Backup(args) => run_client(backup::run(args)),
         Command::Replay(args) => run_client(replay::run(args)),
-        Command::Drill(args) => run_cluster_test(drill::run(args)),
+        Command::Drill(args) => run_cluster_test(drill::run(args, scratch)),
         Command::Drain(args) => run_client(drain::run(args)),
         Command::Healthcheck(args) => run_client(healthcheck::run(args)),
         Command::Certs(args) => certs::run(args),

@@ -19,6 +19,7 @@ mod claim;
 mod layout;
 mod page_args;
 mod print;
+mod scratch_dir;
 mod sidecar_endpoint;
 mod sourced_args;
 mod tls_args;

@@ -11,6 +11,7 @@ use crate::cli::exit::{self, CommandResult, Failure};
 use crate::cli::operator::backup_download::download_to_file;
 use crate::cli::operator::core_endpoint::CoreEndpoint;
 use crate::cli::print;
+use crate::cli::scratch_dir::ScratchDir;
 use crate::config::duration::HumanDuration;
 use crate::core::backup::last_success::RecoveryTask;
 use crate::platform::clock::{BootClock, Clock, Instant};
@@ -34,22 +35,20 @@ pub struct Args {
     json: bool,
 }
 
-pub async fn run(args: Args) -> CommandResult {
+pub async fn run(args: Args, scratch: &mut ScratchDir) -> CommandResult {
     let began = BootClock.now();
     private_files::restrict_umask();
-    let dir = tempfile::Builder::new()
-        .prefix("sidelock-drill-")
-        .tempdir()?;
+    let dir = scratch.create("sidelock-drill-")?;
     let source = match &args.file {
         Some(_) => None,
         None => Some(args.core.client()?),
     };
-    let file = args.file.unwrap_or_else(|| dir.path().join("backup"));
+    let file = args.file.unwrap_or_else(|| dir.join("backup"));
     let is_confirmed = match &source {
         Some(client) => download_to_file(client, &file, RecoveryTask::Drill, || Ok(())).await?,
         None => false,
     };
-    let outcomes = run_checks(&file, dir.path()).await;
+    let outcomes = run_checks(&file, &dir).await;
     report(&outcomes, began, args.json)?;
     if outcomes.iter().any(|outcome| outcome.result.is_err()) {
         return Err(Failure::new(exit::FAILED, "the drill has failed"));

@@ -2,14 +2,13 @@
 //! `dev_cluster.rs`.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use rustix::process::{Signal, getpid, kill_process};
-use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::core::start_failure;
@@ -22,6 +21,7 @@ use crate::cli::exit::{CommandResult, FAILED, Failure};
 use crate::cli::operator::core_endpoint::CORE_URL_DEFAULT;
 use crate::cli::page_args::PageArgs;
 use crate::cli::print;
+use crate::cli::scratch_dir::ScratchDir;
 use crate::config::address::ListenAddress;
 use crate::config::duration;
 use crate::config::list::{self, List};
@@ -29,7 +29,7 @@ use crate::core::node::{Config, CoreNode};
 use crate::leader::table_quota::default_quota;
 use crate::platform::clock::BootClock;
 use crate::platform::file_descriptors;
-use crate::platform::{memory_limit, private_files};
+use crate::platform::memory_limit;
 use crate::sidecar::fleet::router::FleetSidecar;
 use crate::sidecar::runtime::driver;
 use crate::sidecar::service::Sidecar;
@@ -104,7 +104,7 @@ impl Args {
 }
 
 /// Runs until a signal or a drain request stops it.
-pub async fn run(args: Args) -> CommandResult {
+pub async fn run(args: Args, scratch: &mut ScratchDir) -> CommandResult {
     args.page.install();
     let mut signals = ShutdownSignals::new()?;
     if args.stop_with_stdin {
@@ -112,7 +112,7 @@ pub async fn run(args: Args) -> CommandResult {
     }
     args.exposure.check_address(args.http)?;
     if !args.size.is_minimal() {
-        return run_cluster(args, signals).await;
+        return run_cluster(args, scratch, signals).await;
     }
     let tcp = dev_cluster::bind(args.http).await?;
     let unix_socket = match &args.socket {
@@ -123,13 +123,13 @@ pub async fn run(args: Args) -> CommandResult {
     let redis_address = redis.first().map(|(address, _)| address.to_string());
     let url = base_url(args.http, tcp[0].0);
     let keeps_data = args.data_dir.is_some();
-    let data_dir = DataDir::new(args.data_dir)?;
+    let data_dir = data_dir(args.data_dir, scratch)?;
     // The node and the sidecar each get half.
     let memory_limit = memory_limit::of_this_process().map(|limit| limit / 2);
     let config = Config {
         http_listen: operator_address(tcp[0].0.port()),
         table_quota: Some(default_quota(memory_limit)),
-        ..Config::single_node(data_dir.path().to_owned())
+        ..Config::single_node(data_dir)
     };
     let node = CoreNode::start(config, Arc::new(BootClock)).await;
     let node = node.map_err(start_failure)?;
@@ -191,7 +191,11 @@ fn interrupt_at_end_of_stdin() {
 }
 
 /// Runs several nodes or sidecars, each in a process of its own.
-async fn run_cluster(args: Args, signals: ShutdownSignals) -> CommandResult {
+async fn run_cluster(
+    args: Args,
+    scratch: &mut ScratchDir,
+    signals: ShutdownSignals,
+) -> CommandResult {
     if let Some(redis) = args.redis {
         args.exposure.check_address(redis)?;
     }
@@ -200,14 +204,14 @@ async fn run_cluster(args: Args, signals: ShutdownSignals) -> CommandResult {
     let url = format!("http://{}", args.http);
     let operator = dev_cluster::operator_address(args.http)?;
     let welcome = welcome(&url, operator, redis_address, args.data_dir.is_some());
-    let data_dir = DataDir::new(args.data_dir)?;
+    let data_dir = data_dir(args.data_dir, scratch)?;
     let config = dev_cluster::Config {
         size: args.size,
         http: args.http,
         allowed_hosts: args.allow_host.concat(),
         socket: args.socket,
         redis: args.redis,
-        data_dir: data_dir.path().to_owned(),
+        data_dir,
         session_ttl: args.session_ttl,
         drain_timeout: args.drain_timeout,
         log_options,
@@ -216,33 +220,8 @@ async fn run_cluster(args: Args, signals: ShutdownSignals) -> CommandResult {
 }
 
 /// The directory with the data of all nodes.
-enum DataDir {
-    Given(PathBuf),
-    /// Deleted when it is dropped.
-    Temporary(TempDir),
-}
-
-impl DataDir {
-    fn new(given: Option<PathBuf>) -> Result<Self, Failure> {
-        if let Some(path) = given {
-            return Ok(Self::Given(path));
-        }
-        let created = tempfile::Builder::new()
-            .prefix("sidelock-dev-")
-            .permissions(private_files::dir_permissions())
-            .tempdir();
-        created.map(Self::Temporary).map_err(|error| {
-            let text = format_args!("cannot create a temporary directory: {error}");
-            Failure::new(FAILED, text)
-        })
-    }
-
-    fn path(&self) -> &Path {
-        match self {
-            Self::Given(path) => path,
-            Self::Temporary(dir) => dir.path(),
-        }
-    }
+fn data_dir(given: Option<PathBuf>, scratch: &mut ScratchDir) -> Result<PathBuf, Failure> {
+    given.map_or_else(|| scratch.create("sidelock-dev-"), Ok)
 }
 
 /// The URL that people use. `bound` has the real port if `listen` has port 0.

@@ -150,7 +150,10 @@ class Record:
         services: dict[str, dict[Claim, Range]] = {}
         for holder in self.holders_during(waiter.lock, wait.possible):
             if holder is not waiter:
-                services.setdefault(holder.service, {})[holder] = self.hold(holder).overlap(wait)
+                part = self.hold(holder).overlap(wait)
+                # The leader may learn of a delegated hold after the wait has begun, and then has only the age of that revision.
+                is_remote = holder.is_local and holder.pod != waiter.pod
+                services.setdefault(holder.service, {})[holder] = part.measured_by_node() if is_remote else part
         greatest = max(total(holds.values()).least for holds in services.values())
         return {
             holder: part for holds in services.values() if total(holds.values()).most >= greatest

@@ -1,11 +1,13 @@
-//! Swagger UI below `/docs`. Its files are compiled into the program.
+//! Swagger UI below `/docs`. Its files are compiled into the program, compressed.
 
+use std::io::Read as _;
 use std::sync::{Arc, LazyLock};
 
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use utoipa_swagger_ui::Config;
+use flate2::bufread::GzDecoder;
+use utoipa_swagger_ui::{Config, SwaggerFile};
 
 use sidelock_views::problem::{Problem, ProblemCode};
 
@@ -27,12 +29,15 @@ pub(crate) async fn get_swagger_ui(request: Request) -> Result<Response, Problem
         let detail = "there is no such page; the documentation starts at /docs";
         return Err(Problem::new(ProblemCode::NotFound, detail));
     };
-    let content_type = [(header::CONTENT_TYPE, file.content_type)];
+    let content_type = [(header::CONTENT_TYPE, file.content_type.clone())];
+    // The largest file has 1.5 MB, and this thread also renews leases.
+    let bytes = tokio::task::spawn_blocking(move || decompress(file)).await;
+    let bytes = bytes.expect("decompressing does not panic");
     if !path.is_empty() {
-        return Ok((content_type, file.bytes.into_owned()).into_response());
+        return Ok((content_type, bytes).into_response());
     }
     // The page is served at `/docs` too, where its relative links would miss the folder.
-    let html = String::from_utf8_lossy(&file.bytes)
+    let html = String::from_utf8_lossy(&bytes)
         .replace("=\"./", "=\"/docs/")
         .replace("=\"index.css", "=\"/docs/index.css");
     let mut response = (content_type, html).into_response();
@@ -42,4 +47,14 @@ pub(crate) async fn get_swagger_ui(request: Request) -> Result<Response, Problem
         HeaderValue::from_static(policy),
     );
     Ok(response)
+}
+
+fn decompress(file: SwaggerFile) -> Vec<u8> {
+    if !file.gzpipped {
+        return file.bytes.into_owned();
+    }
+    let mut bytes = Vec::new();
+    let read = GzDecoder::new(&*file.bytes).read_to_end(&mut bytes);
+    read.expect("the build has compressed this file");
+    bytes
 }

@@ -1,12 +1,15 @@
 //! Swagger UI below `/docs`. Its files are compiled into the program, compressed.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::sync::{Arc, LazyLock};
 
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use flate2::bufread::GzDecoder;
+use parking_lot::Mutex;
 use utoipa_swagger_ui::{Config, SwaggerFile};
 
 use sidelock_views::problem::{Problem, ProblemCode};
@@ -18,6 +21,10 @@ static CONFIG: LazyLock<Arc<Config<'static>>> = LazyLock::new(|| {
             .try_it_out_enabled(true),
     )
 });
+
+/// The files that have been requested, by path: 4.3 MB at most. Responses share them, because a copy for
+/// each response would let a hundred slow readers exhaust a sidecar's memory.
+static DECOMPRESSED: Mutex<BTreeMap<String, Bytes>> = Mutex::new(BTreeMap::new());
 
 pub(crate) async fn get_swagger_ui(request: Request) -> Result<Response, Problem> {
     let path = request.uri().path();
@@ -31,7 +38,8 @@ pub(crate) async fn get_swagger_ui(request: Request) -> Result<Response, Problem
     };
     let content_type = [(header::CONTENT_TYPE, file.content_type.clone())];
     // The largest file has 1.5 MB, and this thread also renews leases.
-    let bytes = tokio::task::spawn_blocking(move || decompress(file)).await;
+    let key = path.to_owned();
+    let bytes = tokio::task::spawn_blocking(move || content(key, file)).await;
     let bytes = bytes.expect("decompressing does not panic");
     if !path.is_empty() {
         return Ok((content_type, bytes).into_response());
@@ -49,12 +57,43 @@ pub(crate) async fn get_swagger_ui(request: Request) -> Result<Response, Problem
     Ok(response)
 }
 
-fn decompress(file: SwaggerFile) -> Vec<u8> {
+fn content(path: String, file: SwaggerFile) -> Bytes {
+    let mut files = DECOMPRESSED.lock();
+    files
+        .entry(path)
+        .or_insert_with(|| decompress(file))
+        .clone()
+}
+
+fn decompress(file: SwaggerFile) -> Bytes {
     if !file.gzpipped {
-        return file.bytes.into_owned();
+        return file.bytes.into_owned().into();
     }
     let mut bytes = Vec::new();
     let read = GzDecoder::new(&*file.bytes).read_to_end(&mut bytes);
     read.expect("the build has compressed this file");
-    bytes
+    bytes.into_boxed_slice().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, to_bytes};
+
+    use super::*;
+
+    async fn get(path: &str) -> Bytes {
+        let request = Request::get(path).body(Body::empty()).unwrap();
+        let response = get_swagger_ui(request).await.unwrap();
+        to_bytes(response.into_body(), usize::MAX).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn concurrent_responses_share_one_copy_of_a_file() {
+        let path = "/docs/swagger-ui-bundle.js";
+        let (first, second, other) =
+            tokio::join!(get(path), get(path), get("/docs/swagger-ui.css"));
+        assert!(str::from_utf8(&first).unwrap().contains("SwaggerUIBundle"));
+        assert_eq!(first.as_ptr(), second.as_ptr());
+        assert!(other.starts_with(b".swagger-ui"));
+    }
 }

@@ -51,47 +51,34 @@ impl fmt::Display for HumanDuration {
 
 /// Parses a duration from zero to [`MAX`].
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
-    parse_up_to(text, MAX)
+    parse_between(text, Duration::ZERO, MAX)
 }
 
 /// Parses how far to look back: up to 30 days.
 pub fn parse_history_age(text: &str) -> Result<Duration, DurationError> {
-    parse_up_to(text, HISTORY_AGE_MAX)
+    parse_between(text, Duration::ZERO, HISTORY_AGE_MAX)
 }
 
 /// Parses how long to keep history: a minute to 30 days.
 pub fn parse_history_retention(text: &str) -> Result<Duration, DurationError> {
-    let min = Duration::from_mins(1);
-    check_range(parse_history_age(text)?, min, HISTORY_AGE_MAX)
+    parse_between(text, Duration::from_mins(1), HISTORY_AGE_MAX)
 }
 
 /// Parses the time between two heartbeats of a leader.
 pub fn parse_heartbeat_interval(text: &str) -> Result<Duration, DurationError> {
-    check_range(
-        parse(text)?,
-        Duration::from_millis(10),
-        Duration::from_secs(1),
-    )
+    parse_between(text, Duration::from_millis(10), Duration::from_secs(1))
 }
 
 /// Parses Raft's election timeout.
 pub fn parse_election_timeout(text: &str) -> Result<Duration, DurationError> {
-    check_range(
-        parse(text)?,
-        Duration::from_millis(50),
-        Duration::from_secs(10),
-    )
+    parse_between(text, Duration::from_millis(50), Duration::from_secs(10))
 }
 
-fn parse_up_to(text: &str, max: Duration) -> Result<Duration, DurationError> {
+fn parse_between(text: &str, min: Duration, max: Duration) -> Result<Duration, DurationError> {
     let seconds = parse_seconds(text.trim()).ok_or(DurationError::Grammar)?;
-    let range = DurationError::Range {
-        min: Duration::ZERO,
-        max,
-    };
     match Duration::try_from_secs_f64(seconds) {
-        Ok(duration) if duration <= max => Ok(duration),
-        Ok(_) | Err(_) => Err(range),
+        Ok(duration) if (min..=max).contains(&duration) => Ok(duration),
+        Ok(_) | Err(_) => Err(DurationError::Range { min, max }),
     }
 }
 
@@ -124,45 +111,29 @@ fn parse_seconds(mut text: &str) -> Option<f64> {
 
 /// Parses the lease of a claim: 500 ms to one day.
 pub fn parse_lease(text: &str) -> Result<Duration, DurationError> {
-    check_range(parse(text)?, Duration::from_millis(TTL_MS_MIN), MAX)
+    parse_between(text, Duration::from_millis(TTL_MS_MIN), MAX)
 }
 
 /// Parses the lease of a durable claim: 500 ms to 31 days.
 pub fn parse_durable_lease(text: &str) -> Result<Duration, DurationError> {
-    check_range(
-        parse_min_hold(text)?,
-        Duration::from_millis(TTL_MS_MIN),
-        DURABLE_MAX,
-    )
+    parse_between(text, Duration::from_millis(TTL_MS_MIN), DURABLE_MAX)
 }
 
 /// Parses a minimum hold: up to 31 days.
 pub fn parse_min_hold(text: &str) -> Result<Duration, DurationError> {
-    parse_up_to(text, DURABLE_MAX)
+    parse_between(text, Duration::ZERO, DURABLE_MAX)
 }
 
 /// Parses a maximum hold time: 500 ms to 30 days.
 pub fn parse_max_hold(text: &str) -> Result<Duration, DurationError> {
     let [min, max] = [TTL_MS_MIN, MAX_HOLD_MS_MAX].map(Duration::from_millis);
-    let range = DurationError::Range { min, max };
-    match parse_up_to(text, max) {
-        Err(DurationError::Range { .. }) => Err(range),
-        parsed => check_range(parsed?, min, max),
-    }
+    parse_between(text, min, max)
 }
 
 /// Parses the lease of a session: 1 s to 5 minutes. A shorter one would end after one lost packet. With a longer one, a
 /// dead sidecar would keep its locks for too long.
 pub fn parse_session_ttl(text: &str) -> Result<Duration, DurationError> {
-    check_range(parse(text)?, Duration::from_secs(1), SESSION_TTL_MAX)
-}
-
-fn check_range(value: Duration, min: Duration, max: Duration) -> Result<Duration, DurationError> {
-    if (min..=max).contains(&value) {
-        Ok(value)
-    } else {
-        Err(DurationError::Range { min, max })
-    }
+    parse_between(text, Duration::from_secs(1), SESSION_TTL_MAX)
 }
 
 #[cfg(test)]
@@ -222,5 +193,23 @@ mod tests {
             "must be from 500ms to 24h"
         );
         assert!(parse_session_ttl("999ms").is_err());
+    }
+
+    #[test]
+    fn a_refusal_names_the_range_of_its_option() {
+        for text in ["-1s", "0", "32d"] {
+            for (refusal, range) in [
+                (parse_lease(text), "500ms to 24h"),
+                (parse_durable_lease(text), "500ms to 744h"),
+                (parse_max_hold(text), "500ms to 720h"),
+                (parse_session_ttl(text), "1s to 5m"),
+                (parse_history_retention(text), "1m to 720h"),
+                (parse_heartbeat_interval(text), "10ms to 1s"),
+                (parse_election_timeout(text), "50ms to 10s"),
+            ] {
+                let message = refusal.unwrap_err().to_string();
+                assert_eq!(message, format!("must be from {range}"), "{text}");
+            }
+        }
     }
 }

@@ -37,8 +37,8 @@ pub(crate) async fn get_swagger_ui(request: Request) -> Result<Response, Problem
         return Err(Problem::new(ProblemCode::NotFound, detail));
     };
     let content_type = [(header::CONTENT_TYPE, file.content_type.clone())];
-    // The largest file has 1.5 MB, and this thread also renews leases.
     let key = path.to_owned();
+    // The largest file has 1.5 MB, and this thread also renews leases.
     let bytes = tokio::task::spawn_blocking(move || content(key, file)).await;
     let bytes = bytes.expect("decompressing does not panic");
     if !path.is_empty() {

@@ -5,6 +5,7 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -43,6 +44,13 @@ def run(*command, code=0, stdin="", env=None, timeout=3 * WAIT_SECONDS):
     return done
 
 
+def wait_until_stopped(process):
+    """Follows a SIGSTOP. Linux hands that signal to one thread, and the others go on until that thread gets a CPU."""
+    if sys.platform == "linux":
+        options = os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG
+        wait_for(f"process {process.pid} to stop", lambda: os.waitid(os.P_PID, process.pid, options), pause=0.001)
+
+
 class Process:
     """A process in its own process group. Signals go to this group only. It can start again after it has ended."""
 
@@ -72,6 +80,8 @@ class Process:
         if self.process and self.process.poll() is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self.process.pid, number)
+                if number == signal.SIGSTOP:
+                    wait_until_stopped(self.process)
 
     @contextlib.contextmanager
     def frozen(self):

@@ -9,7 +9,7 @@ import subprocess
 import threading
 import time
 
-from pykit import Failed
+from pykit import Failed, wait_until_stopped
 
 FINISH_MAX = 60.0  # seconds for a copy to end, or to say what is waited for
 living = set()  # what is to be killed if this process ends early
@@ -75,6 +75,7 @@ class Copy:
     @contextlib.contextmanager
     def frozen(self):
         os.killpg(self._process.pid, signal.SIGSTOP)
+        wait_until_stopped(self._process)
         try:
             yield
         finally:

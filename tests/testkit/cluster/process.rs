@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::wait::in_call_time;
 use super::{binary, panics};
@@ -61,8 +62,13 @@ impl Process {
     }
 
     pub fn signal(&self, signal: Signal) {
-        let child = self.child.as_ref().expect("the process runs");
-        kill_process(Pid::from_child(child), signal).expect("the process is ours");
+        let pid = Pid::from_child(self.child.as_ref().expect("the process runs"));
+        kill_process(pid, signal).expect("the process is ours");
+        // Linux hands this signal to one thread, and the others go on until that thread gets a CPU.
+        if signal == Signal::STOP {
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            retry_on_intr(|| waitid(WaitId::Pid(pid), options)).expect("the process is ours");
+        }
     }
 
     pub fn kill(&mut self) {

@@ -45,7 +45,7 @@ def run(*command, code=0, stdin="", env=None, timeout=3 * WAIT_SECONDS):
 
 
 def wait_until_stopped(process):
-    """Follows a SIGSTOP. Linux hands that signal to one thread, and the others go on until that thread gets a CPU."""
+    """Call this after SIGSTOP. Linux delivers that signal to one thread, and the others run until that thread is scheduled."""
     if sys.platform == "linux":
         options = os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG
         wait_for(f"process {process.pid} to stop", lambda: os.waitid(os.P_PID, process.pid, options), pause=0.001)

@@ -6,6 +6,7 @@ import time
 from typing import IO
 
 WAIT_SECONDS = 60.0  # only a test that fails waits for so long
+DECISION_GRACE = 0.1  # seconds; the longest time by which a sidecar delays a timeout to wait for the cluster (rule H1)
 
 
 class Failed(AssertionError):

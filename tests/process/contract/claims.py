@@ -18,9 +18,9 @@ from differences import (
 )
 from kinds import DelegatedClaim, DurableClaim, HttpClaim, RedisLock, equal
 from pykit import lock_path
+from pykit.waiting import DECISION_GRACE
 
 ARRIVAL_GAP = 0.06  # seconds; the order is promised for claims that arrive more than 50 ms apart
-DECISION_GRACE_MS = 100  # a sidecar delays a timeout by at most so much, while it waits for the cluster (rule H1)
 SHORT_TTL_MS = 1_500
 HOLD_MS = 3_000
 LAST_RENEWALS = 20
@@ -139,11 +139,11 @@ def queue_order(cell):
         cell.pass_on(earlier, later)
 
 
-def wait_in_vain(cell):
-    """Returns the error of a wait. It may lack the holder only if the cluster has not replied within the grace period."""
+def timeout_error(cell):
+    """Lets a wait time out. The error may lack the holder only if the cluster has not replied within the grace period."""
     waiter = cell.waiter(wait_ms=300)
     equal(waiter.request(), "wait-timeout")
-    is_late = waiter.answer["waited_ms"] >= waiter.body["wait_ms"] + DECISION_GRACE_MS
+    is_late = waiter.answer["waited_ms"] >= waiter.body["wait_ms"] + DECISION_GRACE * 1000
     assert "holder" in waiter.answer or is_late, waiter.answer
     return waiter.answer
 
@@ -151,7 +151,7 @@ def wait_in_vain(cell):
 @waiting_promise("wait timeout")
 def wait_timeout(cell):
     holder, queued = cell.take(), cell.queue(wait_ms=SHORT_TTL_MS)
-    error = eventually(lambda: wait_in_vain(cell), lambda it: "holder" in it)
+    error = eventually(lambda: timeout_error(cell), lambda it: "holder" in it)
     equal(error["holder"]["owner"], holder.owner)
     equal("team-contract" in str(error), cell.deployment.has_policy)
     equal(eventually(queued.state, lambda seen: seen[0] != "queued"), ("cancelled", "wait-timeout"))

@@ -10,12 +10,13 @@ import math
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+from pykit.waiting import DECISION_GRACE
+
 Json = dict[str, Any]
 Period = tuple[float, float]
 
 SLACK = 0.02  # on both sides of each duration, for rounding and for clocks that a server reads once for several events
 AGE_RESOLUTION = 0.1  # a node measures a hold by the age of its revision, which is up to so much too small
-DECISION_GRACE = 0.1  # a sidecar delays a timeout by at most so much, while it waits for the cluster (rule H1)
 LONG_WAIT = 1.0  # from this length on, a wait gets the span `lock.long_wait`
 
 

@@ -14,6 +14,11 @@ ATTEMPTS = 3
 RIVALS = 16  # threads
 
 
+def _report_retry(driver: Driver, step: Json, failure: Json) -> None:
+    """scripts/stages copies this line into its summary."""
+    print(f"retried: {driver.language}, {step['step']}: {failure}", flush=True)
+
+
 class SlowCluster:
     """`cluster` has not started. It has one sidecar for the drivers, and one for their rivals."""
 
@@ -35,6 +40,8 @@ class SlowCluster:
         A package that counts the commit twice loses a whole sync in each attempt. A busy machine spoils only a few."""
         answer: Json = {}
         for attempt in range(ATTEMPTS):
+            if attempt:
+                _report_retry(driver, step, answer)
             answer = self._time_calls_once(driver, step | {"url": self._url, "of": step["as"], "lock": f"{step['lock']}/{attempt}"})
             if answer.get("too_early") == []:
                 break
@@ -63,10 +70,11 @@ class SlowCluster:
         answer: Json = {}
         with self._turn:
             for attempt in range(ATTEMPTS):
+                if attempt:
+                    _report_retry(driver, step, answer)
                 answer = self._keep_once(driver, step | {"url": self._url, "lock": f"{step['lock']}/{attempt}"})
                 if answer.get("lost") == 0 or answer.get("rival_got", 0) > answer.get("lost", 0):
                     break
-                print(f"note: {driver.language}: attempt {attempt + 1} of {ATTEMPTS} to keep the locks: {answer}", flush=True)
         return answer
 
     def _keep_once(self, driver: Driver, step: Json) -> Json:

@@ -65,6 +65,10 @@ class Stages(InFolder):
             self.expect(stage, 1, f"--- name\n{failure}\n1\n2\n3\n4\n5\nend\n")
         self.expect(self.stage("seq 100; exit 1"), 1, "--- name\n95\n", "100\nend\n")
 
+    def test_the_summary_shows_each_retry(self):
+        stage = self.stage("echo retried: one: late; seq 100; echo 'test two ... retried: two: lost'")
+        self.expect(stage, 0, "name: retried: one: late\nname: retried: two: lost\nend\n1 passed")
+
     def listed(self, stages, before=":"):
         script = f'. "$0"; begin_stages "$1"; cd "$1"; {before}; run_list "$2"; end_stages end'
         return ["bash", "-uc", script, ROOT / "scripts/stages", self.folder, stages]
@@ -115,9 +119,9 @@ class Lists(InFolder):
 
 class Mutants(InFolder):
     def test_a_mutant_is_found_only_if_its_seed_passes_without_it(self):
-        self.write("cargo", f"""#!/bin/sh\necho '"executable":"{self.folder}/deps/sim-0"'\n""")
+        self.write("cargo", f"""#!/bin/sh\necho '"executable":"{self.folder}/out/sim-0"'\n""")
         for failing_seed, code, text in [(8, 0, "found by seed 7"), (7, 1, "FAILS WITHOUT THE MUTANT TOO")]:
-            self.write("deps/sim-0", f"""#!/bin/sh
+            self.write("out/sim-0", f"""#!/bin/sh
                 [ -n "$SIDELOCK_MUTANT" ] || [ $SIDELOCK_SEED = {failing_seed} ] || exec echo 'test result: ok. 1 passed'
                 echo 'seed 7 failed'; echo 'test result: FAILED'; exit 101\n""")
             self.expect([ROOT / "scripts/simulation/mutants", "NotSentAgain"], code, text)
@@ -189,6 +193,15 @@ class Builds(InFolder):
         self.checkout("first")
         self.write("cp", '#!/bin/sh\ncargo run --features mutants && exec /bin/cp "$@"\n')
         self.shell("first", "scripts/build && bin/sidelock", "built from mutant", "built from first")
+
+    def test_the_simulation_runs_with_both_layouts_of_the_build_directory(self):
+        self.checkout("first")
+        script = (ROOT / "scripts/simulation/sim").read_text()
+        self.write("first/scripts/simulation/sim", script)
+        tests = re.search(r"tests=\((.*)\)", script)[1].split()
+        self.write("first/tests/sim.rs", "".join(f"#[test] fn {name}() {{}}" for name in tests))
+        for is_new in ("false", "true"):
+            self.shell("first", f"RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_DIR_NEW_LAYOUT={is_new} scripts/simulation/sim 1", "1 seeds in")
 
     def test_tests_run_however_the_output_of_cargo_is_configured(self):
         self.checkout("first")

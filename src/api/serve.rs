@@ -60,16 +60,20 @@ fn fits_reserve(method: &Method, uri: &Uri) -> bool {
         .unwrap_or_default()
         .split('/');
     let (collection, name, action) = (parts.next(), parts.next(), parts.next());
-    match (method.as_str(), collection.filter(|_| name.is_some()), action) {
-// With a query, the read would wait.
-("GET", Some("claims"), None) => uri.query().is_none(),
-("DELETE", Some("claims"), None)
-| ("POST", Some("claims" | "clients"), Some("renew"))
-| ("POST", Some("locks"), Some("verify"))
-// A client cannot renew without a stream. If the reserve needs the connection back, the claims keep their leases.
-| ("GET", Some("clients"), Some("events")) => true,
-_ => matches!(uri.path(), "/livez" | "/readyz" | "/metrics"),
-}
+    match (
+        method.as_str(),
+        collection.filter(|_| name.is_some()),
+        action,
+    ) {
+        // With a query, the read would wait.
+        ("GET", Some("claims"), None) => uri.query().is_none(),
+        ("DELETE", Some("claims"), None)
+        | ("POST", Some("claims" | "clients"), Some("renew"))
+        | ("POST", Some("locks"), Some("verify")) => true,
+        // A client cannot renew without a stream. If the reserve needs the connection back, the claims keep their leases.
+        ("GET", Some("clients"), Some("events")) => true,
+        _ => matches!(uri.path(), "/livez" | "/readyz" | "/metrics"),
+    }
 }
 
 /// Such a request fits the reserve too. The package for Rust before 0.6.0 sends it to learn its deadline after a wait.

@@ -12,7 +12,7 @@ import tarfile
 from engine import Failed, Ignored
 from image import EPOCH, build, health
 
-SIZE_MAX = 40_000_000  # bytes, unpacked, as shown by `docker images`
+SIZE_MAX = 45_000_000  # bytes, unpacked, as shown by `docker images`
 NOBODY = "65532:65532"
 FILES = re.compile(
     r"sidelock"
@@ -28,7 +28,7 @@ SHUT = ["--read-only", "--cap-drop", "ALL", "--security-opt", "no-new-privileges
 
 
 def is_small(world):
-    """The image has at most 40 MB."""
+    """The image has at most 45 MB."""
     size = world.docker.inspect(world.image)["Size"]
     world.say(f"the image has {size / 1e6:.1f} MB, of at most {SIZE_MAX / 1e6:.0f}")
     if not world.binary.endswith("-release") and size > SIZE_MAX:

@@ -18,7 +18,7 @@
   </modules>
 
   <properties>
-    <revision>0.6.0</revision>
+    <revision>0.7.0</revision>
     <!-- Of all files in the jars, so that each build makes the same bytes. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -177,7 +177,7 @@
       </build>
     </profile>
     <profile>
-      <!-- `mvn install` also installs each jar as 0.2.0 to 0.5.0 and as the deprecated 0-SNAPSHOT, on which older apps depend. -->
+      <!-- `mvn install` also installs each jar as 0.2.0 to 0.6.0 and as the deprecated 0-SNAPSHOT, on which older apps depend. -->
       <id>earlier-versions</id>
       <activation>
         <file>
@@ -269,6 +269,17 @@
                 <configuration>
                   <file>${project.build.directory}/${project.build.finalName}.jar</file>
                   <pomFile>${project.build.directory}/relocations/0.5.0.xml</pomFile>
+                </configuration>
+              </execution>
+              <execution>
+                <id>alias-0.6.0</id>
+                <phase>install</phase>
+                <goals>
+                  <goal>install-file</goal>
+                </goals>
+                <configuration>
+                  <file>${project.build.directory}/${project.build.finalName}.jar</file>
+                  <pomFile>${project.build.directory}/relocations/0.6.0.xml</pomFile>
                 </configuration>
               </execution>
             </executions>

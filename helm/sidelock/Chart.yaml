@@ -2,8 +2,8 @@
 apiVersion: v2
 name: sidelock
 type: application
-version: 0.6.0
-appVersion: 0.6.0
+version: 0.7.0
+appVersion: 0.7.0
 description: Distributed locks for any service, in any language, over http://localhost:5625
 home: https://sidelock.dev
 # Native sidecars (init containers with restartPolicy Always) are on by default since 1.29.

@@ -6,7 +6,7 @@ use std::fmt;
 pub const CURRENT: &str = env!("CARGO_PKG_VERSION");
 
 /// The older of the two previous releases. Nodes, sidecars and commands have no fallbacks for servers before it.
-pub const OLDEST_SUPPORTED: Release = Release([0, 4, 0]);
+pub const OLDEST_SUPPORTED: Release = Release([0, 5, 0]);
 
 /// Major, minor and patch number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ mod tests {
         let release = |text| Release::parse(text).unwrap();
         assert_eq!(release("0.4.0 (edb67f6)").to_string(), "0.4.0");
         assert!(release("0.10.0-rc.1") > release("0.9.7"));
-        assert!(release(CURRENT).is_supported() && !release("0.3.9").is_supported());
+        assert!(release(CURRENT).is_supported() && !release("0.4.9").is_supported());
         for text in ["", "1.2", "1.2.3.4", "v1.2.3", "1.2.65536", "1.2.3\"}"] {
             assert_eq!(Release::parse(text), None, "{text}");
         }

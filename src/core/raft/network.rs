@@ -32,7 +32,7 @@ use crate::raft_codec::vote_to_proto;
 use crate::raft_types::{Member, TypeConfig, Vote, node_id_of};
 use crate::storage::snapshot_file::{Snapshot, SnapshotFile};
 use crate::timings::{STORE_TIMEOUT, transmission_time_max};
-use sidelock_config::releases;
+use sidelock_config::releases::{self, Release};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::id::Revision;
 use sidelock_wire::v1;
@@ -49,6 +49,8 @@ const TRANSFER_ATTEMPTS_MAX: u32 = 20;
 const TRANSFER_RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Bytes of one chunk of a snapshot.
 const CHUNK_BYTES: usize = 256 << 10;
+/// After this time, the next poll asks for the member's release again.
+const RELEASE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This node in its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,8 +77,8 @@ pub struct Network {
     replica_id: ReplicaId,
     channels: PeerChannels,
     peer_addresses: PeerAddresses,
-    /// Raft ids of the members that were logged as too old.
-    too_old: Arc<Mutex<BTreeSet<u64>>>,
+    /// Raft ids of the members whose release was checked since the last failed call, which may have been a restart.
+    checked_members: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Network {
@@ -89,7 +91,7 @@ impl Network {
             replica_id,
             channels,
             peer_addresses,
-            too_old: Arc::default(),
+            checked_members: Arc::default(),
         }
     }
 
@@ -127,8 +129,7 @@ impl Network {
         Ok(reply.into_inner())
     }
 
-    /// Returns `None` if the call fails, or if the member has no report yet. Nodes before 0.4.0 lack the method or the state.
-    /// Raft still works with them, so that holders keep their locks while an operator rolls this node back.
+    /// Returns `None` if the call fails, or if the member has no report yet.
     pub async fn health(
         &self,
         id: u64,
@@ -141,20 +142,35 @@ impl Network {
             route: Some(link.route),
             caller_address: own_address.to_owned(),
         };
-        let is_too_old = match client
-            .health(request)
-            .await
-            .map(tonic::Response::into_inner)
+        let reply = client.health(request).await;
+        // The oldest releases lack the method.
+        if reply
+            .as_ref()
+            .is_err_and(|it| it.code() != Code::Unimplemented)
         {
-            Ok(reply) if reply.state.is_some() => return Some(reply),
-            Ok(reply) => reply.disk.is_some(),
-            Err(status) => status.code() == Code::Unimplemented,
+            self.checked_members.lock().remove(&id);
+        } else if self.checked_members.lock().insert(id) {
+            // In the background, because the time of this call measures the link.
+            tokio::spawn(self.clone().check_release(id, member.clone()));
+        }
+        Some(reply.ok()?.into_inner()).filter(|reply| reply.state.is_some())
+    }
+
+    /// Logs a member that is too old. Raft still works with it, so that holders keep their locks while an operator rolls this
+    /// node back.
+    async fn check_release(self, id: u64, member: Member) {
+        let identify = async {
+            let mut client = MembershipClient::new(self.link(id, &member).channel().ok()?);
+            client.identify(v1::IdentifyRequest {}).await.ok()
         };
-        if is_too_old && self.too_old.lock().insert(id) {
+        let Ok(Some(reply)) = timeout(RELEASE_CHECK_TIMEOUT, identify).await else {
+            self.checked_members.lock().remove(&id);
+            return;
+        };
+        if !Release::parse(&reply.get_ref().version).is_some_and(Release::is_supported) {
             let error = releases::too_old(&format!("node {}", member.node_id));
             tracing::error!(error, "cluster node is too old");
         }
-        None
     }
 
     fn link(&self, to: u64, node: &Member) -> PeerLink {

@@ -14,7 +14,7 @@ use parking_lot::MutexGuard;
 use prost::Message;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue};
+use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue, MetadataMap};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Streaming};
 
@@ -26,7 +26,7 @@ use super::links::{Link, Links, PING_TIMEOUT, Traffic};
 use super::nodes::NodeDirectory;
 use super::stream_error::{StreamError, describe_failure, find_credential_error};
 use crate::ids::StreamRef;
-use sidelock_config::releases;
+use sidelock_config::releases::{self, Release};
 use sidelock_config::token_file::TokenFile;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::backoff::{Backoff, full_jitter};
@@ -35,7 +35,6 @@ use sidelock_table::id::SessionKey;
 use sidelock_tls::connector::Connector;
 use sidelock_wire::convert::policy::PolicyChangeParts;
 use sidelock_wire::v1::cluster_client::ClusterClient;
-use sidelock_wire::v1::tunnel_client::TunnelClient;
 use sidelock_wire::{
     FLEET_DIGEST_HEADER, FRAME_BYTES_MAX, NAME_PREFIX_HEADER, SESSION_KEY_HEADER, VERSION_HEADER,
     v1,
@@ -271,9 +270,7 @@ pub(super) async fn run_stream<H: StreamHost>(
     let mut client = ClusterClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
     let accepted = timeout(ACCEPT_TIMEOUT, client.session(request)).await;
     let accepted = accepted.map_err(|_| StreamError::AcceptTimeout)??;
-    if !accepted.metadata().contains_key(VERSION_HEADER) {
-        check_release(channel.clone()).await?;
-    }
+    check_release(accepted.metadata())?;
     let mut incoming = accepted.into_inner();
     let Some(first) = incoming.message().await? else {
         return Ok(());
@@ -306,14 +303,12 @@ pub(super) async fn run_stream<H: StreamHost>(
     }
 }
 
-/// Fallback for 0.4.0: its nodes state no version. Those before 0.3.0 also lack the method `Ping`.
-async fn check_release(channel: Channel) -> Result<(), StreamError> {
-    let mut client = TunnelClient::new(channel);
-    match timeout(ACCEPT_TIMEOUT, client.ping(v1::PingRequest {})).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => Err(StreamError::NodeTooOld),
-        Ok(Err(status)) => Err(status.into()),
-        Err(_elapsed) => Err(StreamError::AcceptTimeout),
+/// Nodes before 0.5.0 state no version.
+fn check_release(headers: &MetadataMap) -> Result<(), StreamError> {
+    let version = headers.get(VERSION_HEADER).and_then(|it| it.to_str().ok());
+    match version.and_then(Release::parse) {
+        Some(release) if release.is_supported() => Ok(()),
+        Some(_) | None => Err(StreamError::NodeTooOld),
     }
 }
 
@@ -364,10 +359,6 @@ async fn receive_frames<H: StreamHost>(
     let mut snapshot_parts = codec::SessionSnapshotParts::default();
     let mut policy_parts = PolicyChangeParts::default();
     loop {
-        // Only leaders before 0.4.0 ignore the subscription, and send all policies.
-        if frame.policies.is_some() {
-            return Err(StreamError::NodeTooOld);
-        }
         // The first frame of a stream always names the leader.
         let is_busy = frame.overloaded || frame.leader.is_some() && traffic.received_count() > 0;
         host.links()

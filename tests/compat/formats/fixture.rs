@@ -134,7 +134,20 @@ impl Fixture {
         if self.has_version_5() {
             assert_fields_of_version_5(table);
         }
+        if self.expected["table_version"].as_u64() >= Some(6) {
+            assert_classes_of_version_6(table);
+        }
     }
+}
+
+fn assert_classes_of_version_6(table: &Table) {
+    let edges = table.lock_order_edges();
+    let edges = edges.filter(|(before, ..)| before.as_str() == "classes/nightly-");
+    let taken: BTreeSet<&str> = edges.map(|(_, after, _)| after.as_str()).collect();
+    assert_eq!(
+        taken,
+        BTreeSet::from(["db1/early", "db1/middle", "db1/late"])
+    );
 }
 
 fn assert_fields_of_version_5(table: &Table) {

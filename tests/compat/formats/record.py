@@ -51,6 +51,7 @@ CONSENT_POLICY = """\
     max_claims: 10
     consent: {validators: [pod-b], needed: 1, within_ms: 3600000}
 """
+CLASS_POLICY = "  - prefix: classes/nightly-\n    max_claims: 100\n"
 TRACE = {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}
 
 
@@ -141,6 +142,8 @@ class Recorder:
             self.claim("a", f"{p}-durable-0123456789abcdef", 201, lock=f"{p}/durable", durable=True)
         if self.table_version >= 5:
             self.use_version_5(p)
+        if self.table_version >= 6:
+            self.use_version_6(p)
         self.claim_locally(f"{p}-local", f"{p}/delegated")
 
     def use_version_5(self, p):
@@ -164,6 +167,11 @@ class Recorder:
         # The list pauses delegations, with a hint in the log.
         self.claim_locally(f"{p}-listed", f"{p}/listed/1")
         read(self.admin(), f"/v1/locks?prefix={p}/listed/&consistency=linearizable")
+
+    def use_version_6(self, p):
+        """Puts two classes into the history and the lock order: a policy's prefix, and one within a Redis database."""
+        for number, lock in enumerate((f"classes/nightly-{p}", f"db1/{p}:1")):
+            self.claim("b", f"{p}-class-{number}", 201, lock=lock, owner=f"{p}-classes")
 
     def force_snapshot(self):
         """Each refused claim is a log entry that leaves no trace in the table."""
@@ -213,7 +221,8 @@ class Recorder:
         self.table_version = read(self.admin(), "/v1/cluster").get("table_version", 0)
         if self.fixture.durable:
             policies = self.directory / "policies.yaml"
-            policies.write_text("policies:\n  - prefix: jobs/\n    lock_delay_ms: 5000\n" + CONSENT_POLICY * (self.table_version >= 5))
+            newer = CONSENT_POLICY * (self.table_version >= 5) + CLASS_POLICY * (self.table_version >= 6)
+            policies.write_text("policies:\n  - prefix: jobs/\n    lock_delay_ms: 5000\n" + newer)
             self.operate("policies", "apply", policies)
         self.use_locks("early")
         if self.fixture.snapshot:

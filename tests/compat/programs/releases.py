@@ -91,12 +91,12 @@ SPECIAL_CASES = [
         commit,
         # Without keep.go, which imports an internal package. Only a step about slow disks needs it, and those are left out.
         sources=SOURCES_SINCE_DA611DC | {
-            "go": [*(f"internal/conformance/{name}.go" for name in ("blocks", "giveup", "leaders", "main", "work")), "examples/*/main.go"],
+            "go": [*(f"internal/conformance/{name}.go" for name in ("blocks", "giveup", "leaders", "main", "work", *more)), "examples/*/main.go"],
         },
         edits=(
             ("clients/go/internal/conformance/main.go", '\tcase "keep":\n\t\treturn ok, keep(s)\n', ""),
             ("clients/go/internal/conformance/main.go", '\tcase "kept":\n\t\treturn answer{"ok": true, "lost": countLost()}, nil\n', ""),
         ),
-    ) for commit in ("edb67f6", "5576d5b")),
+    ) for commit, more in (("edb67f6", ()), ("5576d5b", ()), ("142295c", ("tasks",)))),
 ]
 RELEASES = [next((it for it in SPECIAL_CASES if it.commit == commit), Release(commit)) for commit in released_commits()]

@@ -146,7 +146,7 @@ fn a_waiter_ends_if_its_id_belongs_to_somebody_else_by_now() {
 #[test]
 fn a_renewal_that_crosses_the_grant_is_repeated_if_the_cluster_has_dropped_it() {
     // A renewal that shares an entry with the grant reports the holder.
-    for holder_renewals in [None, Some(0), Some(1)] {
+    for shares_entry in [false, true] {
         let mut bench = Bench::open();
         let waiter = enqueue(&mut bench, queueing("a", 60_000));
         let value = Some("new".into());
@@ -162,12 +162,9 @@ fn a_renewal_that_crosses_the_grant_is_repeated_if_the_cluster_has_dropped_it() 
             Ok(DurableReply::Found(waiter.unconfirmed.clone())),
         );
         assert_eq!(sent(&mut bench).1, confirmation(0, None));
-        let report = match holder_renewals {
-            None => waiter.queued,
-            Some(count) => DurableView {
-                number: RenewalNumber(count),
-                ..waiter.unconfirmed
-            },
+        let report = match shares_entry {
+            true => waiter.unconfirmed,
+            false => waiter.queued,
         };
         respond(&mut bench, call, Ok(DurableReply::Found(report)));
         assert!(bench.response_to(renewer).is_none());

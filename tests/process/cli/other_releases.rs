@@ -117,7 +117,7 @@ fn the_types_read_what_the_two_previous_releases_describe() {
 
 #[test]
 fn a_lock_order_may_have_a_rule_of_a_later_release() {
-    let schemas = schemas_of("edb67f6");
+    let schemas = schemas_of("142295c");
     let mut answer = sample(&schemas, &schemas["LockOrder"], 1);
     answer["declared"][0]["order"] = json!("delay");
     let read: LockOrderBody = parse(&answer).unwrap();

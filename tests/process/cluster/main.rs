@@ -12,6 +12,7 @@ mod http_api;
 mod limits;
 mod lost_data;
 mod membership;
+mod old_members;
 mod operator;
 mod policies;
 mod prefixes;

@@ -199,12 +199,9 @@ impl Step<'_> {
         let has_met_waiter = match report.stage {
             DurableStage::Waiting { .. } | DurableStage::AwaitingConsent { .. } => true,
             // The report shows the end of the renewal's entry.
-            DurableStage::Holding { ending: None, .. } => match report.grant_stage() {
-                GrantStage::Unconfirmed => true,
-                // Fallback for 0.4.0: its leaders confirm some grants in advance.
-                GrantStage::Confirmed => !shows_terms(report, None, value),
-                GrantStage::InUse => false,
-            },
+            DurableStage::Holding { ending: None, .. } => {
+                report.grant_stage() == GrantStage::Unconfirmed
+            }
             DurableStage::Holding { .. } | DurableStage::Ended { .. } => false,
         };
         let (_, lease) = self.claims.live_lease(self.claims.key_of(id)?)?;

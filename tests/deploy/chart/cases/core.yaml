@@ -80,7 +80,7 @@
 - {name: a node above the number of replicas has no peers, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-8.yaml", lacks: peers}
 - {name: custom cluster domain, values: {clusterDomain: example.org}, of: ConfigMap/sidelock-nodes, at: data."sidelock-core-0.yaml", has: sidelock-core-0.sidelock-nodes.locks.svc.example.org:5626}
 
-- {name: default image, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].image', is: 'ghcr.io/sidelock/sidelock:0.6.0'}
+- {name: default image, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].image', is: 'ghcr.io/sidelock/sidelock:0.7.0'}
 - {name: custom image tag, values: {image: {tag: v9}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].image', is: 'ghcr.io/sidelock/sidelock:v9'}
 - {name: the image digest overrides the tag, values: {image: {tag: v9, digest: 'sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}}, of: StatefulSet/sidelock-core, at: 'spec.template.spec.containers[0].image', is: 'ghcr.io/sidelock/sidelock@sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}
 - {name: image pull secrets, values: {image: {pullSecrets: [one, two]}}, of: StatefulSet/sidelock-core, at: spec.template.spec.imagePullSecrets, is: [{name: one}, {name: two}]}

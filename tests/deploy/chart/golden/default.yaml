@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -75,7 +75,6 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -89,8 +88,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -102,7 +101,6 @@ spec:
     - ports:
         - port: 8443
           protocol: TCP
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -116,8 +114,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -126,7 +124,6 @@ spec:
       app.kubernetes.io/component: hook
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -140,8 +137,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -150,7 +147,6 @@ spec:
       app.kubernetes.io/component: keeper
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -164,8 +160,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -188,8 +184,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -212,8 +208,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   minAvailable: 1
   selector:
@@ -235,8 +231,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -252,8 +248,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -269,10 +265,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/core/nodes.yaml
 apiVersion: v1
@@ -286,8 +281,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -330,8 +325,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   rules.yaml: |
     rules:
@@ -368,14 +363,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
     resourceNames: [0-sidelock-injector.locks]
     verbs: [get, list, watch, patch]
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -388,8 +382,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -412,8 +406,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -457,7 +451,6 @@ rules:
       - sidelock-core-tls
       - sidelock-injector-tls
     verbs: [get, patch]
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -471,8 +464,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -481,7 +474,6 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-keeper
     namespace: locks
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -495,8 +487,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -512,7 +504,6 @@ spec:
       port: 5627
       targetPort: http
       appProtocol: https
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -526,8 +517,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -561,8 +552,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -573,7 +564,6 @@ spec:
     - name: https
       port: 443
       targetPort: https
-
 ---
 # Source: sidelock/templates/injector/deployment.yaml
 apiVersion: apps/v1
@@ -587,8 +577,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 2
   selector:
@@ -638,14 +628,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.6.0
+            - --image=ghcr.io/sidelock/sidelock:0.7.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -727,8 +717,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 1
   strategy:
@@ -770,7 +760,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -836,8 +826,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -908,7 +898,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1047,8 +1037,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -1138,8 +1128,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1206,7 +1196,6 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: v1
@@ -1220,14 +1209,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/tests/lock.yaml
 apiVersion: v1
@@ -1241,14 +1229,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1262,8 +1249,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1297,7 +1284,6 @@ rules:
       - sidelock-core-tls
       - sidelock-injector-tls
     verbs: [get, patch]
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1311,8 +1297,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1325,13 +1311,12 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-hook
     namespace: locks
-
 ---
 # Source: sidelock/templates/tests/lock.yaml
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-aa8bc01a
+  name: sidelock-test-fce00085
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1339,8 +1324,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -1368,7 +1353,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1409,7 +1394,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1451,7 +1436,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-239c276e
+  name: sidelock-hook-869b89bf
   namespace: locks
   labels:
     app.kubernetes.io/component: hook
@@ -1459,8 +1444,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -1512,7 +1497,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

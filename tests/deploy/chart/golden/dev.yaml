@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -28,8 +28,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -46,12 +46,11 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   ca.crt: <made by Helm>
   ca.key: <made by Helm>
-
 ---
 # Source: sidelock/templates/certificates/selfsigned.yaml
 apiVersion: v1
@@ -66,8 +65,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     sidelock.dev/certificate-id: "<made by Helm>"
     sidelock.dev/valid-until: "<made by Helm>"
@@ -89,8 +88,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -125,8 +124,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -140,7 +139,6 @@ spec:
     - name: http
       port: 5627
       targetPort: http
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -154,8 +152,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -187,8 +185,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -199,7 +197,6 @@ spec:
     - name: https
       port: 443
       targetPort: https
-
 ---
 # Source: sidelock/templates/injector/deployment.yaml
 apiVersion: apps/v1
@@ -213,8 +210,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 1
   selector:
@@ -264,14 +261,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.6.0
+            - --image=ghcr.io/sidelock/sidelock:0.7.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             # If tokens are disabled, this must be empty. Without the flag, the injector would add tokens that no node checks.
@@ -339,8 +336,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 1
   serviceName: sidelock-nodes
@@ -391,7 +388,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -484,8 +481,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -575,20 +572,19 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/tests/lock.yaml
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-47c14565
+  name: sidelock-test-30ac0af4
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -596,8 +592,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -625,7 +621,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -654,7 +650,7 @@ spec:
           drop: [ALL]
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       args:
         - run

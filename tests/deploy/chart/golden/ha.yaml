@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -85,7 +85,6 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -99,8 +98,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -112,7 +111,6 @@ spec:
     - ports:
         - port: 8443
           protocol: TCP
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -126,8 +124,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -136,7 +134,6 @@ spec:
       app.kubernetes.io/component: backup
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -150,8 +147,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -160,7 +157,6 @@ spec:
       app.kubernetes.io/component: drill
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -174,8 +170,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -184,7 +180,6 @@ spec:
       app.kubernetes.io/component: hook
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -198,8 +193,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -208,7 +203,6 @@ spec:
       app.kubernetes.io/component: keeper
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -222,8 +216,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -246,8 +240,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -270,8 +264,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   minAvailable: 1
   selector:
@@ -293,8 +287,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -310,8 +304,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -327,10 +321,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/core/nodes.yaml
 apiVersion: v1
@@ -344,8 +337,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -388,8 +381,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   rules.yaml: |
     rules:
@@ -427,9 +420,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     grafana_dashboard: "1"
-    helm.sh/chart: sidelock-0.6.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   sidelock.json: |
     <files/dashboard.json>
@@ -448,8 +441,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -473,8 +466,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -508,7 +501,6 @@ rules:
     resources: [pods]
     resourceNames: ["sidelock-core-0","sidelock-core-1","sidelock-core-2","sidelock-core-3","sidelock-core-4","sidelock-core-5","sidelock-core-6","sidelock-core-7","sidelock-core-8"]
     verbs: [patch]
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -522,8 +514,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -546,8 +538,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -563,7 +555,6 @@ spec:
       port: 5627
       targetPort: http
       appProtocol: https
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -577,8 +568,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -612,8 +603,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -624,7 +615,6 @@ spec:
     - name: https
       port: 443
       targetPort: https
-
 ---
 # Source: sidelock/templates/injector/deployment.yaml
 apiVersion: apps/v1
@@ -638,8 +628,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 3
   selector:
@@ -687,14 +677,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.6.0
+            - --image=ghcr.io/sidelock/sidelock:0.7.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -776,8 +766,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 1
   strategy:
@@ -819,7 +809,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -878,8 +868,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -948,7 +938,7 @@ spec:
         whenUnsatisfiable: DoNotSchedule
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1081,7 +1071,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-backup-81436aa2
+  name: sidelock-backup-f79aae26
   namespace: locks
   labels:
     app.kubernetes.io/component: backup
@@ -1089,8 +1079,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1127,7 +1117,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: backup
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - backup
@@ -1168,14 +1158,13 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: sidelock-backups
-
 ---
 # Source: sidelock/templates/recovery/jobs.yaml
 apiVersion: batch/v1
 kind: Job
 metadata:
   # Kubernetes refuses changes of a job, so another specification needs another name.
-  name: sidelock-drill-e15c2054
+  name: sidelock-drill-de539ba9
   namespace: locks
   labels:
     app.kubernetes.io/component: drill
@@ -1183,8 +1172,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   # New nodes need some time until they form a cluster.
   backoffLimit: 6
@@ -1221,7 +1210,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: drill
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - drill
@@ -1273,8 +1262,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   schedule: "0 2 * * *"
   timeZone: Etc/UTC
@@ -1316,7 +1305,7 @@ spec:
             kubernetes.io/os: linux
           containers:
             - name: backup
-              image: ghcr.io/sidelock/sidelock:0.6.0
+              image: ghcr.io/sidelock/sidelock:0.7.0
               imagePullPolicy: IfNotPresent
               args:
                 - backup
@@ -1357,7 +1346,6 @@ spec:
             - name: data
               persistentVolumeClaim:
                 claimName: sidelock-backups
-
 ---
 # Source: sidelock/templates/recovery/jobs.yaml
 apiVersion: batch/v1
@@ -1371,8 +1359,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   schedule: "0 3 * * 0"
   timeZone: Etc/UTC
@@ -1414,7 +1402,7 @@ spec:
             kubernetes.io/os: linux
           containers:
             - name: drill
-              image: ghcr.io/sidelock/sidelock:0.6.0
+              image: ghcr.io/sidelock/sidelock:0.7.0
               imagePullPolicy: IfNotPresent
               args:
                 - drill
@@ -1452,7 +1440,6 @@ spec:
                 defaultMode: 0440
             - name: data
               emptyDir: {}
-
 ---
 # Source: sidelock/templates/injector/webhook.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -1465,8 +1452,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -1556,8 +1543,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -1578,7 +1565,6 @@ spec:
     name: sidelock-root
     kind: Issuer
     group: cert-manager.io
-
 ---
 # Source: sidelock/templates/certificates/certmanager.yaml
 apiVersion: cert-manager.io/v1
@@ -1592,8 +1578,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   commonName: sidelock-core
   secretName: sidelock-core-tls
@@ -1622,7 +1608,6 @@ spec:
     name: sidelock-ca
     kind: Issuer
     group: cert-manager.io
-
 ---
 # Source: sidelock/templates/certificates/certmanager.yaml
 apiVersion: cert-manager.io/v1
@@ -1636,8 +1621,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   commonName: sidelock-injector
   secretName: sidelock-injector-tls
@@ -1673,11 +1658,10 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   selfSigned: {}
-
 ---
 # Source: sidelock/templates/certificates/certmanager.yaml
 apiVersion: cert-manager.io/v1
@@ -1691,12 +1675,11 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   ca:
     secretName: sidelock-ca
-
 ---
 # Source: sidelock/templates/monitoring/podmonitor.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -1710,8 +1693,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1746,8 +1729,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   <files/rules.yaml>
 
@@ -1776,8 +1759,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   selector:
     matchLabels:
@@ -1806,7 +1789,6 @@ spec:
           replacement: locks/sidelock
         - targetLabel: cell # deprecated name of `cluster`
           replacement: locks/sidelock
-
 ---
 # Source: sidelock/templates/monitoring/servicemonitor.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -1820,8 +1802,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   selector:
     matchLabels:
@@ -1861,8 +1843,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1939,7 +1921,6 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: v1
@@ -1953,14 +1934,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/tests/lock.yaml
 apiVersion: v1
@@ -1974,14 +1954,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1995,8 +1974,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2020,7 +1999,6 @@ rules:
     resources: [configmaps]
     resourceNames: [sidelock-tokens]
     verbs: [get, patch]
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -2034,8 +2012,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -2048,13 +2026,12 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-hook
     namespace: locks
-
 ---
 # Source: sidelock/templates/tests/lock.yaml
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-aa8bc01a
+  name: sidelock-test-fce00085
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -2062,8 +2039,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -2091,7 +2068,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -2132,7 +2109,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -2174,7 +2151,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-d156ed1c
+  name: sidelock-hook-2a258660
   namespace: locks
   labels:
     app.kubernetes.io/component: hook
@@ -2182,8 +2159,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -2235,7 +2212,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

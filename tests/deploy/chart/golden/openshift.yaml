@@ -11,8 +11,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -78,7 +78,6 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -92,8 +91,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -105,7 +104,6 @@ spec:
     - ports:
         - port: 8443
           protocol: TCP
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -119,8 +117,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -129,7 +127,6 @@ spec:
       app.kubernetes.io/component: hook
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -143,8 +140,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -153,7 +150,6 @@ spec:
       app.kubernetes.io/component: keeper
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/networkpolicy.yaml
 apiVersion: networking.k8s.io/v1
@@ -167,8 +163,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -191,8 +187,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   # Kubernetes rounds up, so this is a majority also after `kubectl scale`.
   minAvailable: 51%
@@ -215,8 +211,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   minAvailable: 1
   selector:
@@ -238,8 +234,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -255,8 +251,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
 
 ---
@@ -272,10 +268,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/core/nodes.yaml
 apiVersion: v1
@@ -289,8 +284,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   sidelock-core-0.yaml: |
     peers:
@@ -333,8 +328,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 data:
   rules.yaml: |
     rules:
@@ -371,14 +366,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
     resourceNames: [0-sidelock-injector.locks]
     verbs: [get, list, watch, patch]
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -391,8 +385,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -415,8 +409,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -460,7 +454,6 @@ rules:
       - sidelock-core-tls
       - sidelock-injector-tls
     verbs: [get, patch]
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -474,8 +467,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -484,7 +477,6 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-keeper
     namespace: locks
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -498,8 +490,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -515,7 +507,6 @@ spec:
       port: 5627
       targetPort: http
       appProtocol: https
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -529,8 +520,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     sidelock.dev/scrape: nodes
 spec:
   type: ClusterIP
@@ -564,8 +555,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -576,7 +567,6 @@ spec:
     - name: https
       port: 443
       targetPort: https
-
 ---
 # Source: sidelock/templates/injector/deployment.yaml
 apiVersion: apps/v1
@@ -590,8 +580,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 2
   selector:
@@ -636,14 +626,14 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: injector
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - injector
             - --listen=[::]:8443
             - --tls-cert=/etc/sidelock/tls/tls.crt
             - --tls-key=/etc/sidelock/tls/tls.key
-            - --image=ghcr.io/sidelock/sidelock:0.6.0
+            - --image=ghcr.io/sidelock/sidelock:0.7.0
             - --core=sidelock-core-0.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-1.sidelock-nodes.locks.svc.cluster.local:5626,sidelock-core-2.sidelock-nodes.locks.svc.cluster.local:5626
             - --namespace=locks
             - --ca-file=/etc/sidelock/ca/ca.crt
@@ -726,8 +716,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 1
   strategy:
@@ -764,7 +754,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper
@@ -830,8 +820,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   replicas: 3
   serviceName: sidelock-nodes
@@ -897,7 +887,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: core
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - core
@@ -1036,8 +1026,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     # Otherwise AKS changes the selectors, and Helm then refuses to overwrite them. They already leave out kube-system.
     admissions.enforcer/disabled: "true"
@@ -1136,8 +1126,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   selector: {}
   namespaceSelector:
@@ -1172,8 +1162,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   <files/rules.yaml>
 
@@ -1191,8 +1181,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   selector:
     matchLabels:
@@ -1221,7 +1211,6 @@ spec:
           replacement: locks/sidelock
         - targetLabel: cell # deprecated name of `cluster`
           replacement: locks/sidelock
-
 ---
 # Source: sidelock/templates/monitoring/servicemonitor.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -1235,8 +1224,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
 spec:
   selector:
     matchLabels:
@@ -1276,8 +1265,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1347,7 +1336,6 @@ spec:
       ports:
         - port: 5627
           protocol: TCP
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: v1
@@ -1361,14 +1349,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/tests/lock.yaml
 apiVersion: v1
@@ -1382,14 +1369,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1403,8 +1389,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1438,7 +1424,6 @@ rules:
       - sidelock-core-tls
       - sidelock-injector-tls
     verbs: [get, patch]
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1452,8 +1437,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-10"
@@ -1466,13 +1451,12 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-hook
     namespace: locks
-
 ---
 # Source: sidelock/templates/tests/lock.yaml
 apiVersion: v1
 kind: Pod
 metadata:
-  name: sidelock-test-f60dafd2
+  name: sidelock-test-abe76a15
   namespace: locks
   labels:
     app.kubernetes.io/component: test
@@ -1480,8 +1464,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
     istio.io/dataplane-mode: none
     kuma.io/sidecar-injection: disabled
     sidecar.istio.io/inject: "false"
@@ -1504,7 +1488,7 @@ spec:
     kubernetes.io/os: linux
   initContainers:
     - name: sidelock
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       restartPolicy: Always
       args:
@@ -1545,7 +1529,7 @@ spec:
           readOnly: true
   containers:
     - name: app
-      image: ghcr.io/sidelock/sidelock:0.6.0
+      image: ghcr.io/sidelock/sidelock:0.7.0
       imagePullPolicy: IfNotPresent
       args:
         - run
@@ -1587,7 +1571,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sidelock-hook-f8892789
+  name: sidelock-hook-8fa6445b
   namespace: locks
   labels:
     app.kubernetes.io/component: hook
@@ -1595,8 +1579,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sidelock
     app.kubernetes.io/part-of: sidelock
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: sidelock-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: sidelock-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "0"
@@ -1643,7 +1627,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: keeper
-          image: ghcr.io/sidelock/sidelock:0.6.0
+          image: ghcr.io/sidelock/sidelock:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - keeper

@@ -18,7 +18,7 @@ const DAMAGE_BYTES: usize = 48;
 
 #[test]
 fn a_whole_backup_is_read_and_a_damaged_one_never_panics() {
-    fuzz!(|dice: Dice| {
+    fuzz!(500, |dice: Dice| {
         let (damage, commands) = dice.rest().split_at(DAMAGE_BYTES.min(dice.rest().len()));
         check(
             Dice::new(damage),

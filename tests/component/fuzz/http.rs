@@ -83,7 +83,7 @@ thread_local! {
 
 #[test]
 fn every_request_has_an_answer_and_every_refusal_is_a_problem() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(7_000, |mut dice: Dice| {
         if let Some(request) = request(&mut dice) {
             let shown = format!("{request:?}");
             APP.with(|app| {

@@ -20,7 +20,7 @@ const STEPS_MAX: usize = 60;
 
 #[test]
 fn random_bytes_of_a_node_are_decoded_or_refused() {
-    fuzz!(|dice: Dice| {
+    fuzz!(100_000, |dice: Dice| {
         let frame = v1::CoreFrame::decode(dice.rest());
         drop(frame.map(codec::decode));
     });
@@ -28,12 +28,12 @@ fn random_bytes_of_a_node_are_decoded_or_refused() {
 
 #[test]
 fn no_frame_of_a_node_panics_the_lock_manager() {
-    fuzz!(|dice: Dice| play(dice, false));
+    fuzz!(400, |dice: Dice| play(dice, false));
 }
 
 #[test]
 fn no_greatest_possible_number_panics_the_lock_manager() {
-    fuzz!(|dice: Dice| play(dice, true));
+    fuzz!(500, |dice: Dice| play(dice, true));
 }
 
 fn play(mut dice: Dice, extreme_numbers: bool) {

@@ -37,12 +37,12 @@ const STEPS_MAX: usize = 40;
 
 #[test]
 fn random_bytes_of_a_sidecar_are_converted_or_refused() {
-    fuzz!(|dice: Dice| convert_all(&decoded(dice.rest())));
+    fuzz!(100_000, |dice: Dice| convert_all(&decoded(dice.rest())));
 }
 
 #[test]
 fn damaged_frames_of_a_sidecar_are_converted_or_refused() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(30_000, |mut dice: Dice| {
         let known = KnownState {
             session: 1,
             generation: 1,
@@ -61,7 +61,7 @@ fn damaged_frames_of_a_sidecar_are_converted_or_refused() {
 
 #[test]
 fn no_frame_of_a_sidecar_breaks_an_invariant() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(600, |mut dice: Dice| {
         let mut leader = Leader::new(&mut dice, true);
         leader.honest_returns = true;
         leader.run(&mut dice);
@@ -70,7 +70,8 @@ fn no_frame_of_a_sidecar_breaks_an_invariant() {
 
 #[test]
 fn no_false_return_of_a_delegation_breaks_an_invariant() {
-    fuzz!(|mut dice: Dice| Leader::new(&mut dice, true).run(&mut dice));
+    fuzz!(600, |mut dice: Dice| Leader::new(&mut dice, true)
+        .run(&mut dice));
 }
 
 /// The commands of a run with honest sidecars.

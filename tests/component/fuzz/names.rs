@@ -7,7 +7,7 @@ use crate::fuzz;
 
 #[test]
 fn valid_names_stay_as_they_are_and_others_are_refused() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(80_000, |mut dice: Dice| {
         let mut bytes = dice.text(&["orders/42", "a", "\u{2713}"]).into_bytes();
         if !bytes.is_empty() {
             dice.mangle(&mut bytes);

@@ -20,7 +20,7 @@ use crate::fuzz;
 fn any_bytes_are_requests_or_errors() {
     const SAMPLE: &str = "*2\r\n$3\r\nGET\r\n$1\r\na\r\n*0\r\n*1\r\n$0\r\n\r\n";
     const WORDS: &[&str] = &["*1\r\n", "*2\r\n", "$1\r\n", "a\r\n", "\r", "-", "9999999"];
-    fuzz!(|mut dice: Dice| {
+    fuzz!(80_000, |mut dice: Dice| {
         let packet_bytes = 1 + dice.below(16);
         let input = dice.edited(SAMPLE, WORDS);
         assert_eq!(
@@ -116,7 +116,7 @@ fn commands_and_scripts_accept_any_arguments() {
         "EX",
     ];
     let call_all = Script::new(Bytes::from_static(b"return redis.pcall(unpack(ARGV))"));
-    fuzz!(|mut dice: Dice| {
+    fuzz!(20_000, |mut dice: Dice| {
         let caller = Caller::default();
         let now = BootClock.now();
         let mut keyspace = Keyspace::new(Arc::new(BTreeMap::new()), caller, now);
@@ -145,7 +145,7 @@ fn commands_and_scripts_accept_any_arguments() {
 #[test]
 fn a_pattern_matches_only_names_with_its_literal_prefix() {
     const PARTS: [&str; 9] = ["a", "b", "*", "?", "[", "]", "^", "-", "\\"];
-    fuzz!(|mut dice: Dice| {
+    fuzz!(100_000, |mut dice: Dice| {
         let pattern: String = (0..dice.below(8)).map(|_| dice.text(&PARTS)).collect();
         let name: String = (0..dice.below(5)).map(|_| dice.text(&PARTS)).collect();
         let (pattern, name) = (pattern.as_bytes(), name.as_bytes());

@@ -26,7 +26,7 @@ const NOW: Instant = Instant::from_boot(Duration::from_secs(1_000));
 
 #[test]
 fn no_record_that_can_be_read_panics_the_next_process() {
-    fuzz!(|dice: Dice| resume(mangled(dice)));
+    fuzz!(2_000, |dice: Dice| resume(mangled(dice)));
 }
 
 fn mangled(mut dice: Dice) -> SavedState {
@@ -53,7 +53,7 @@ fn mangled(mut dice: Dice) -> SavedState {
 
 #[test]
 fn random_bytes_in_the_state_file_do_not_panic_the_next_process() {
-    fuzz!(|dice: Dice| {
+    fuzz!(100_000, |dice: Dice| {
         let message = state::Record::decode(dice.rest()).ok();
         if let Some(record) = message.and_then(record_codec::decode) {
             let mut saved = SavedState::default();

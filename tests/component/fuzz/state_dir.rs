@@ -12,7 +12,8 @@ use crate::{DIR, fuzz, saved_records};
 
 #[test]
 fn a_cut_off_state_file_is_read_up_to_the_last_whole_record_and_a_damaged_one_is_refused() {
-    fuzz!(|mut dice: Dice| DIR.with(|dir| damaged(&mut dice, dir.path())));
+    fuzz!(700, |mut dice: Dice| DIR
+        .with(|dir| damaged(&mut dice, dir.path())));
 }
 
 fn damaged(dice: &mut Dice, dir: &Path) {

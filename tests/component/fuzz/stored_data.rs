@@ -16,7 +16,7 @@ use crate::sidecar_frames::{self, KnownState};
 
 #[test]
 fn a_damaged_log_entry_is_read_or_refused() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(30_000, |mut dice: Dice| {
         read_entry(dice.rest());
         let mut bytes = entry(&mut dice).encode_to_vec();
         read_entry(&bytes);
@@ -27,7 +27,7 @@ fn a_damaged_log_entry_is_read_or_refused() {
 
 #[test]
 fn stored_objects_stay_the_same_and_damaged_ones_never_panic() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(1_000, |mut dice: Dice| {
         let mut leader = Leader::new(&mut dice, false);
         leader.run(&mut dice);
         let mut mangler = dice;
@@ -57,7 +57,7 @@ fn stored_objects_stay_the_same_and_damaged_ones_never_panic() {
 
 #[test]
 fn keys_stay_the_same_when_they_are_read_and_written() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(100_000, |mut dice: Dice| {
         let mut key = vec![0, 0, 0, 0, dice.byte() % 21];
         key.extend_from_slice(&dice.rest()[..dice.rest().len().min(dice.below(24))]);
         if let Some(parsed) = keys::parse_object(&key) {
@@ -85,7 +85,7 @@ fn no_two_short_keys_name_the_same_object() {
 
 #[test]
 fn damaged_raft_messages_are_read_or_refused() {
-    fuzz!(|mut dice: Dice| {
+    fuzz!(10_000, |mut dice: Dice| {
         read_messages(dice.rest());
         let request = v1::AppendRequest {
             route: None,

@@ -13,7 +13,7 @@ const HEADER_BYTES: usize = 7;
 
 #[test]
 fn a_damaged_wal_is_refused_or_loses_only_its_unsynced_end() {
-    fuzz!(|mut dice: Dice| match dice.once_in(2) {
+    fuzz!(1_000, |mut dice: Dice| match dice.once_in(2) {
         true => check_damaged_records(&mut dice),
         false => check_any_fragments(&mut dice),
     });

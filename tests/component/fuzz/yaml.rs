@@ -41,7 +41,7 @@ struct PolicyFile {
 fn any_yaml_is_read_or_refused_with_a_message() {
     assert_eq!(read_rules(RULES.as_bytes()), Ok(()));
     assert_eq!(read_policies(POLICIES.as_bytes()), Ok(()));
-    fuzz!(|mut dice: Dice| {
+    fuzz!(20_000, |mut dice: Dice| {
         let sample = dice.pick(&[RULES, POLICIES, "a: b"]);
         let read = if sample == RULES {
             read_rules

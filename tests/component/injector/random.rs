@@ -4,6 +4,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
+use proptest::test_runner::RngSeed;
 use serde_json::{Map, Value, json};
 use sidelock::injector::admission::AdmissionRequest;
 use sidelock::injector::decision::InjectionOutcome;
@@ -25,10 +26,14 @@ const LISTS: [&str; 7] = [
     "traffic.kuma.io/exclude-inbound-ports",
 ];
 
+/// Each run has the same cases, unless `PROPTEST_RNG_SEED` chooses others.
 fn config() -> ProptestConfig {
     let mut config = ProptestConfig::default();
     if std::env::var_os("PROPTEST_CASES").is_none() {
         config.cases = CASES;
+    }
+    if config.rng_seed == RngSeed::Random {
+        config.rng_seed = RngSeed::Fixed(1);
     }
     // A failure prints the whole case, so no files are needed.
     config.failure_persistence = None;

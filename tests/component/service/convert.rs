@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use prost::Message;
 use sidelock::queries::deadlocks::ListDeadlocks;
 use sidelock::queries::explanation::ExplainLock;
@@ -672,7 +673,18 @@ fn diagnostic_result() -> impl Strategy<Value = (AnyQuery, AnyOutput)> {
     ]
 }
 
+/// Each run has the same cases, unless `PROPTEST_RNG_SEED` chooses others.
+fn config() -> ProptestConfig {
+    let mut config = ProptestConfig::default();
+    if config.rng_seed == RngSeed::Random {
+        config.rng_seed = RngSeed::Fixed(1);
+    }
+    config
+}
+
 proptest! {
+    #![proptest_config(config())]
+
     #[test]
     fn opens_are_decoded_as_encoded(key in any::<u128>(), ttl_ms in 1..u32::MAX, identity in text(), generation in 1..u32::MAX) {
         let generation = Generation(generation);

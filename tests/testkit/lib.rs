@@ -2,7 +2,9 @@
 
 #[cfg(feature = "cluster")]
 pub mod cluster;
+pub mod environment;
 pub mod faults;
+pub mod retries;
 #[cfg(feature = "sidecar")]
 pub mod sidecar;
 pub mod table;

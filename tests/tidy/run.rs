@@ -2,6 +2,7 @@
 //! them in seconds.
 
 mod docs;
+mod environment;
 mod fallbacks;
 mod import_graph;
 mod imports;

@@ -399,6 +399,7 @@ mod tests {
     #[test]
     fn the_timing_flags_have_the_default_timings_and_must_fit_each_other() {
         let command = <Args as clap::Args>::augment_args(clap::Command::new("core"));
+        let command = command.mut_args(|arg| arg.env(None));
         let matches = command.get_matches_from(["core", "--node-id", "1", "--data-dir", "d"]);
         let args = <Args as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
         let timings = raft_timings(args.heartbeat_interval, args.election_timeout);

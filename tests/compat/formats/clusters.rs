@@ -1,7 +1,6 @@
 //! Real nodes start from the directories of a release, and answer as that release did.
 
 use std::net::TcpListener;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use sidelock::core::backup::reader::BackupReader;
@@ -12,6 +11,7 @@ use sidelock_testkit::cluster::binary;
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::in_time;
+use sidelock_testkit::environment::clean_command;
 
 use crate::fixture::{self, Fixture, NODES};
 
@@ -34,6 +34,14 @@ fn assert_contains(found: &Value, expected: &Value, place: &str) {
             for (found, item) in found.iter().zip(items) {
                 assert_contains(found, item, place);
             }
+        }
+        // The recorded leases last for half an hour or an hour, and run on during the test.
+        (Value::Number(_), Value::Number(_)) if place.ends_with(".expires_in_ms") => {
+            let [found, expected] = [found, expected].map(|it| it.as_u64().expect("is a time"));
+            assert!(
+                found.abs_diff(expected) < 300_000,
+                "{place}: {found}, not {expected}"
+            );
         }
         _ => assert_eq!(found, expected, "{place}"),
     }
@@ -113,7 +121,7 @@ async fn cluster_continues(name: &str) {
 
     let backup = fixture.path("new-backup");
     let url = cluster.url(cluster.leader().await, "");
-    let written = Command::new(binary::path())
+    let written = clean_command(binary::path())
         .args(["backup", "--core-url", &url, "--out"])
         .arg(&backup)
         .output_in_time();

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use sidelock::injector::settings::CaSource;
+use sidelock_testkit::environment::has_passed_in_clean_process;
 
 use crate::support::{PEM, injected, injected_with, named, names, option, pod, settings, sidecar};
 
@@ -227,6 +228,9 @@ fn there_are_no_default_resources_in_a_pod_with_its_own() {
 /// Parses the command lines of the sidecar and its probes with the program's own parser.
 #[test]
 fn the_generated_command_lines_are_valid() {
+    if has_passed_in_clean_process() {
+        return;
+    }
     let mut all = pod(Some("true"));
     all["spec"]["hostNetwork"] = json!(true);
     all["spec"]["dnsPolicy"] = json!("ClusterFirstWithHostNet");

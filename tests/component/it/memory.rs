@@ -83,7 +83,7 @@ async fn claims_beyond_the_budget_are_refused_with_the_reason() {
     let redis = Redis::start(sidecar, None).await;
     let mut client = redis.client().await;
     assert_eq!(
-        client.call(&["SET", "k", "v", "NX", "PX", "60000"]).await,
+        client.call(&["SET", "k", "v", "NX", "PX", "600000"]).await,
         "OK"
     );
     let of_client = memory.used(MemoryUse::Connections);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sidelock::config::api_token::ApiToken;
 use sidelock::config::watched_file::WatchedFile;
 use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::environment::has_passed_in_clean_process;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -375,6 +376,9 @@ async fn probes_mode_status_and_metrics_need_no_node() {
 
 #[tokio::test]
 async fn problems_have_the_trace_id_of_the_request() {
+    if has_passed_in_clean_process() {
+        return;
+    }
     let served = served().await;
     let trace_id = "4bf92f3577b34da6a3ce929d0e0e4736";
     let header = format!("traceparent: 00-{trace_id}-00f067aa0ba902b7-01\r\n");

@@ -10,6 +10,7 @@ use sidelock::platform::memory_budget::{MemoryBudget, MemoryUse};
 use sidelock::sidecar::fleet::router::FleetSidecar;
 use sidelock::sidecar::service::Sidecar;
 use sidelock_testkit::cluster::wait::{in_time, until};
+use sidelock_testkit::retries::report_retry;
 
 use crate::redis::{Client, Redis, Setup, encode};
 use crate::support::{Cluster, Served};
@@ -170,6 +171,7 @@ async fn a_renewal_does_not_wait_for_the_delegation_of_a_dead_sidecar() {
             if was_waiting {
                 return;
             }
+            report_retry("the first command no longer waited");
         }
     })
     .await;

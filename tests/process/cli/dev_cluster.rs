@@ -1,11 +1,12 @@
 //! `sidelock dev --nodes 3`: real processes, which the tests stop and pause with the lines that the command prints.
 
 use std::io::{BufRead, BufReader, Lines};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use sidelock_testkit::cluster::child::{TimedChild, TimedCommand, TimedPipe};
 use sidelock_testkit::cluster::wait::until_blocking;
+use sidelock_testkit::environment::clean_command;
 
 use crate::fake_sidecar::{sidelock, with_default_signals};
 use crate::{panics, ports};
@@ -104,7 +105,7 @@ impl Status {
             .iter()
             .find(|(what, _)| what.starts_with(description));
         let (_, command) = found.unwrap_or_else(|| panic!("no {description:?} in {self:?}"));
-        let status = Command::new("sh").args(["-c", command]).status_in_time();
+        let status = clean_command("sh").args(["-c", command]).status_in_time();
         assert!(status.expect("it runs").success(), "{command}");
     }
 

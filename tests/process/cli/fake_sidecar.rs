@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use serde_json::{Value, json};
+use sidelock_testkit::environment::clean_command;
 
 /// How the fake sidecar answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,14 +121,8 @@ impl Requests {
     }
 }
 
-/// The binary, without `SIDELOCK_` variables of the environment.
 pub fn sidelock() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
-    let is_option = |key: &str| key.starts_with("SIDELOCK_") && key != "SIDELOCK_MUTANT";
-    for (key, _) in std::env::vars().filter(|(key, _)| is_option(key)) {
-        command.env_remove(key);
-    }
-    command
+    clean_command(env!("CARGO_BIN_EXE_sidelock"))
 }
 
 /// The same command with default signal handlers. If the tests run under nohup(1) or in the background of a script, some

@@ -6,6 +6,7 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Signal, kill_process, test_kill_process};
 use sidelock_testkit::cluster::child::{TimedChild, TimedCommand};
+use sidelock_testkit::environment::clean_command;
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, sidelock};
 use crate::run::{assert_gone, first_line, output, pid};
@@ -22,7 +23,7 @@ fn both(start: &str, command: &[&str]) -> [Output; 2] {
     let mut run = sidecar.run();
     run.args(["x", "--"]);
     [flock, run].map(|wrapper| {
-        let mut shell = Command::new("sh");
+        let mut shell = clean_command("sh");
         shell.args(["-c", start, "sh"]).arg(wrapper.get_program());
         shell.args(wrapper.get_args()).args(command);
         shell.stdin(Stdio::null());
@@ -156,7 +157,7 @@ fn signals_that_were_ignored_at_the_start_stay_ignored() {
     for name in ["HUP", "INT", "QUIT"] {
         let script = "trap 'exit 5' USR1; echo ready; while :; do sleep 0.05; done";
         let run = sidecar.run();
-        let mut started = Command::new("env")
+        let mut started = clean_command("env")
             .arg(format!("--ignore-signal={name}"))
             .arg(run.get_program())
             .args(run.get_args())

@@ -9,6 +9,7 @@ mod dev_cluster;
 mod dev_operator;
 mod dev_tests;
 mod durable;
+mod environment;
 mod files;
 mod flock;
 mod operate;

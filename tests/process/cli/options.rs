@@ -4,6 +4,7 @@ use std::process::{Output, Stdio};
 
 use sidelock::tls::credentials::{CredentialFiles, Credentials};
 use sidelock_testkit::cluster::child::{TimedChild, TimedCommand};
+use sidelock_testkit::environment::has_passed_in_clean_process;
 
 use crate::fake_sidecar::sidelock;
 
@@ -461,6 +462,9 @@ fn a_closed_stdout_is_not_an_error() {
 
 #[test]
 fn the_first_help_starts_with_valid_examples() {
+    if has_passed_in_clean_process() {
+        return;
+    }
     let help = sidelock().arg("--help").output_in_time().unwrap().stdout;
     let help = String::from_utf8(help).unwrap();
     let heading = help.lines().find(|it| it.ends_with(':')).unwrap();

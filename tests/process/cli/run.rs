@@ -10,6 +10,7 @@ use sidelock::platform::clock::{BootClock, Clock};
 use sidelock_testkit::cluster::child::{TimedChild, TimedCommand, TimedPipe};
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::wait::until_blocking;
+use sidelock_testkit::retries::report_retry;
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, TOKEN, sidelock, with_default_signals};
 
@@ -306,6 +307,7 @@ fn a_silent_sidecar_ends_the_group_before_the_safe_deadline() {
         let line = first_line(&mut run);
         if line.is_empty() {
             run.wait_in_time().expect("it ends");
+            report_retry("the command did not start within its lease");
             return None;
         }
         Some((sidecar, run, before, deadline, line))

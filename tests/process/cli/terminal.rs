@@ -1,10 +1,11 @@
 //! `sidelock` on a terminal, which script(1) provides: prompts, Ctrl-C, Ctrl-Z, and the output of `sidelock dev`.
 
 use std::io::{Read, Write};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 
 use sidelock_testkit::cluster::child::{TimedChild, TimedPipe};
 use sidelock_testkit::cluster::wait::until_blocking;
+use sidelock_testkit::environment::clean_command;
 
 use crate::fake_sidecar::{Behavior, FakeSidecar, with_default_signals};
 use crate::operate::Dev;
@@ -23,7 +24,7 @@ impl Terminal {
         let words = run.get_args().map(|word| word.to_str().expect("text"));
         let words: Vec<&str> = words.collect();
         let program = run.get_program().to_str().expect("text");
-        let mut script = Command::new("script");
+        let mut script = clean_command("script");
         script.args(["--quiet", "--return", "--command", line, "/dev/null"]);
         let script = with_default_signals(&script)
             .env("SHELL", "/bin/sh")

@@ -1,16 +1,16 @@
 //! Backups of a running cluster, and new clusters that start from them.
 
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::json;
 use sidelock::core::backup::reader::BackupReader;
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::environment::clean_command;
 
 /// Runs a command of the binary. Returns whether it succeeded, and what it printed.
 fn sidelock(args: &[&str]) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+    let output = clean_command(env!("CARGO_BIN_EXE_sidelock"))
         .args(args)
         .output_in_time()
         .expect("the binary that cargo built can be started");

@@ -7,11 +7,13 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock::core::node::Config;
 use sidelock::core::timings::RaftTimings;
+use sidelock::platform::clock::{BootClock, Clock};
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::{in_time, until};
+use sidelock_testkit::retries::report_retry;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -54,6 +56,8 @@ struct Scene {
     old_sidecar: Pod,
     redis: String,
     first_token: Value,
+    /// An estimate of the time that a follower needs to store an entry.
+    sync_time: Duration,
 }
 
 /// Node 1 has a long lease. The others elect only if they ignore theirs, as decision 16 has them do.
@@ -96,6 +100,7 @@ impl Scene {
             .start()
             .await;
         let first = json!({"lock": "orders", "durable": true, "ttl_ms": 60_000, "wait_ms": 10_000});
+        let sent_at = BootClock.now();
         let first = app.put(FIRST, first).await;
         assert_eq!(first.status, 201, "{first:?}");
         Self {
@@ -105,6 +110,7 @@ impl Scene {
             old_sidecar,
             redis,
             first_token: first.body["token"].clone(),
+            sync_time: BootClock.now().since(sent_at).min(PATIENCE / 10),
         }
     }
 
@@ -205,7 +211,7 @@ impl Scene {
                     .await?;
             }
             // No event shows that the followers have replied. If they have not, the attempt is repeated.
-            sleep(Duration::from_millis(50)).await;
+            sleep(self.sync_time + Duration::from_millis(50)).await;
             Ok::<(), Missed>(())
         };
         tokio::select! {
@@ -275,7 +281,10 @@ async fn assert_never_stale(requests: &[Request]) {
         let is_stale = loop {
             match attempt(*request).await {
                 Ok(is_stale) => break is_stale,
-                Err(step) => missed.push(step),
+                Err(step) => {
+                    report_retry(&format!("too late for {step}"));
+                    missed.push(step);
+                }
             }
             assert!(
                 missed.len() < ATTEMPTS,
@@ -356,7 +365,10 @@ async fn waiters_and_long_polls_leave_a_deposed_leader() {
     let outcome = loop {
         match wait_across_a_change_of_the_leader().await {
             Ok(outcome) => break outcome,
-            Err(step) => missed.push(step),
+            Err(step) => {
+                report_retry(&format!("too late for {step}"));
+                missed.push(step);
+            }
         }
         assert!(missed.len() < ATTEMPTS, "too late for {missed:?}");
     };

@@ -4,6 +4,7 @@ use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::proxy::Proxy;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::retries::report_retry;
 
 const EARLY_ELECTION: &str = "leader is down; starting an election";
 const NOT_CONFIRMED: &str = "no majority confirms";
@@ -41,6 +42,7 @@ async fn followers_elect_at_once_when_the_leader_is_killed() {
             if count_in_logs(&cluster, nodes, EARLY_ELECTION) > 0 {
                 break;
             }
+            report_retry("no early election");
             cluster.start(leader, &[]);
         }
         assert_ne!(count_in_logs(&cluster, nodes, EARLY_ELECTION), 0);
@@ -65,6 +67,7 @@ async fn followers_elect_at_once_without_an_entry_since_their_restart() {
             if count_in_logs(&cluster, 3, EARLY_ELECTION) > 0 {
                 break;
             }
+            report_retry("no early election");
             cluster.start(leader, &[]);
         }
         assert_ne!(count_in_logs(&cluster, 3, EARLY_ELECTION), 0);

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::ports::{free_port, until_free};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::in_time;
+use sidelock_testkit::environment::clean_command;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -80,7 +81,7 @@ async fn a_sidecar_is_idle_while_all_nodes_are_gone() {
     let folder = tempfile::tempdir().expect("a folder");
     let log = folder.path().join("log");
     let address = format!("127.0.0.1:{}", free_port());
-    let mut sidecar = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+    let mut sidecar = clean_command(env!("CARGO_BIN_EXE_sidelock"))
         .args(["sidecar", "--http", "127.0.0.1:0", "--core", &address])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -183,7 +184,9 @@ async fn a_failed_disk_is_seen_before_the_process_ends() {
         .await;
     // The limit is in entries and not in time, because each one waits for a disk that may be busy.
     for _ in 0..10_000 {
-        if !cluster.commits(1).await && cluster.has_failed_disk(1).await {
+        // Concurrent requests share a sync.
+        let commits = futures::future::join_all((0..20).map(|_| cluster.commits(1))).await;
+        if commits.contains(&false) && cluster.has_failed_disk(1).await {
             break;
         }
     }
@@ -217,7 +220,7 @@ async fn the_usage_command_shows_the_quota_of_the_leader() {
     let cluster = TestCluster::of(1).flags(&["--table-quota", "48Mi"]).spawn();
     let url = cluster.url(cluster.leader().await, "");
     let usage = || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        let mut command = clean_command(env!("CARGO_BIN_EXE_sidelock"));
         let output = command
             .args(["cluster", "usage", "--core-url", &url])
             .output_in_time();

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::environment::clean_command;
 
 /// A cluster of one node, at the newest table version.
 pub async fn single_node() -> TestCluster {
@@ -44,7 +45,7 @@ pub fn succeed(cluster: &TestCluster, node: u16, args: &[&str]) -> String {
 }
 
 pub fn command(cluster: &TestCluster, node: u16, args: &[&str]) -> Command {
-    let mut command = Command::new("sh");
+    let mut command = clean_command("sh");
     command.args([
         "-c",
         r#"umask 0; exec "$0" "$@""#,

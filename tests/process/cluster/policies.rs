@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::http;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::environment::clean_command;
 
 use super::operator::{run, single_node};
 
@@ -94,7 +95,7 @@ async fn acquire_gets_the_lease_of_the_policy_for_the_prefixed_name() {
             (&listed["items"][0]["prefix"], &listed["items"][1]),
             (&prefix, &Value::Null)
         );
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        let mut command = clean_command(env!("CARGO_BIN_EXE_sidelock"));
         let output = command
             .args(["acquire", lock, "--json", "--url", &url])
             .output_in_time()

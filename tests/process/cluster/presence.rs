@@ -1,10 +1,11 @@
 //! Nodes whose address has changed, and nodes that share an id or a disk.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::live_copy::copy_live_dir;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::environment::clean_command;
 
 #[tokio::test]
 async fn a_restarted_node_is_not_ready_before_it_knows_a_leader() {
@@ -164,6 +165,6 @@ async fn until_membership_is_stored(cluster: &TestCluster, leader: u16, node_id:
 }
 
 fn sidelock(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+    let mut command = clean_command(env!("CARGO_BIN_EXE_sidelock"));
     command.args(arguments).output_in_time().expect("it runs")
 }

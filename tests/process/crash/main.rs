@@ -25,6 +25,8 @@ const KILLS_PER_DIR: u32 = 20;
 /// Each term has this many entries, after its vote.
 const ENTRIES_PER_TERM: u64 = 16;
 const ENTRIES_PER_SNAPSHOT: u64 = 150;
+/// Of every fifth writer, so that there are more entries than kills.
+const ENTRIES_AWAITED: usize = 6;
 
 /// What writers have acknowledged.
 #[derive(Debug, Clone, Copy, Default)]
@@ -64,8 +66,13 @@ fn kill_and_check(kills: u32) {
         }
         // Some processes die while they still recover, most while they write.
         let lifetime = Duration::from_millis(u64::from(kill * 37 % 140));
-        let before_ready = kill % 5 == 4;
-        acked = run_and_kill(dir.path(), acked, lifetime, before_ready);
+        let reports = match kill % 5 {
+            4 => 0,
+            // A slow disk acknowledges nothing within a lifetime.
+            2 => 1 + ENTRIES_AWAITED,
+            _ => 1,
+        };
+        acked = run_and_kill(dir.path(), acked, lifetime, reports);
     }
     let runtime = tokio::runtime::Runtime::new().expect("a runtime can be made");
     runtime.block_on(async { check(&mut open(dir.path()).expect("opens"), acked).await });
@@ -77,9 +84,9 @@ fn kill_and_check(kills: u32) {
     println!("{kills} kills, {total} acknowledged entries, none lost");
 }
 
-/// Starts a writer and kills it after `lifetime`, which begins when the writer has recovered, or at its start if
-/// `before_ready` is set. Returns what has been acknowledged so far.
-fn run_and_kill(dir: &Path, mut acked: Acked, lifetime: Duration, before_ready: bool) -> Acked {
+/// Starts a writer and kills it after `lifetime`, which begins after this many `reports`: the writer reports its recovery,
+/// and then each entry. Returns what has been acknowledged so far.
+fn run_and_kill(dir: &Path, mut acked: Acked, lifetime: Duration, reports: usize) -> Acked {
     let mut writer = Command::new(std::env::current_exe().expect("this binary has a path"))
         .args(["--exact", "writer", "--nocapture", "--test-threads=1"])
         .env(DIR, dir)
@@ -88,25 +95,26 @@ fn run_and_kill(dir: &Path, mut acked: Acked, lifetime: Duration, before_ready: 
         .spawn()
         .expect("this binary can be run");
     let lines = BufReader::new(writer.stdout.take().expect("it is piped")).lines();
-    let (ready, is_ready) = std::sync::mpsc::channel();
+    let (report, reported) = std::sync::mpsc::channel();
     let reader = std::thread::spawn(move || {
         for line in lines.map_while(Result::ok) {
             match line.trim().split_once(' ') {
                 Some(("entry", index)) => {
                     let index: u64 = index.parse().expect("a number");
                     acked.entries = acked.entries.max(index + 1);
+                    report.send(()).expect("the test waits");
                 }
                 Some(("vote", term)) => acked.term = term.parse().expect("a number"),
                 // The test harness prints other lines.
                 Some(_) => {}
-                None if line.trim() == "ready" => ready.send(()).expect("the test waits"),
+                None if line.trim() == "ready" => report.send(()).expect("the test waits"),
                 None => {}
             }
         }
         acked
     });
-    if !before_ready {
-        is_ready
+    for _ in 0..reports {
+        reported
             .recv_timeout(Duration::from_secs(60))
             .expect("the writer finds all that was acknowledged, and starts to write");
     }

@@ -4,7 +4,7 @@ mod differential;
 mod routing;
 mod two_moves;
 
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::claims::{exclusive, id, name, waiting};
 use sidelock_testkit::cluster::test_cluster::{TestCluster, clock};
 use sidelock_testkit::cluster::wait::{in_call_time, in_time};
+use sidelock_testkit::environment::clean_command;
 
 /// How long the sidecar waits for a cluster that does not answer.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -111,7 +112,7 @@ fn patient_sidecar(
 /// Runs `sidelock fleet` for a cluster.
 async fn fleet_command(cluster: &TestCluster, arguments: &[&str]) -> Output {
     let url = cluster.url(1, "");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+    let mut command = clean_command(env!("CARGO_BIN_EXE_sidelock"));
     command.arg("fleet").args(arguments);
     command.args(["--core-url", &url]);
     let output = tokio::task::spawn_blocking(move || command.output_in_time());

@@ -21,6 +21,8 @@ use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::redis::redis_call;
 use sidelock_testkit::cluster::test_cluster::{TestCluster, clock};
 use sidelock_testkit::cluster::wait::in_time;
+use sidelock_testkit::environment::clean_command;
+use sidelock_testkit::retries::report_retry;
 
 use super::{TestFleet, patient_sidecar, until_asked};
 
@@ -128,7 +130,7 @@ async fn a_list_at_a_node_names_a_cluster_that_hangs() {
     // The kernel accepts connections, and nobody answers. Another test may have got the port, and is no cluster either.
     let _hung = std::net::TcpListener::bind(address);
     let url = fleet.main.url(1, "");
-    let mut list = tokio::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
+    let mut list = tokio::process::Command::from(clean_command(env!("CARGO_BIN_EXE_sidelock")));
     list.args(["locks", "list", "--json", "--core-url", &url]);
     let output = in_time(list.output()).await.unwrap();
     let list: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -202,6 +204,7 @@ async fn a_holder_gets_the_notice_that_its_sidecar_has_missed() {
             .await
             .is_err()
         {
+            report_retry("the first claim failed");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })

@@ -1,6 +1,6 @@
 //! A sidecar stops in order: after SIGTERM, a request to its API or `sidelock drain`.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -9,6 +9,7 @@ use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};
 use sidelock_testkit::cluster::child::{TimedChild, TimedCommand};
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::environment::clean_command;
 
 async fn cluster_of_one() -> TestCluster {
     TestCluster::of(1).start().await
@@ -236,7 +237,7 @@ async fn the_drain_command_shows_progress_and_returns_when_the_sidecar_has_stopp
     pod.take("holder", "a").await;
     let url = format!("unix:{}", pod.socket().display());
     let drain = |more: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        let mut command = clean_command(env!("CARGO_BIN_EXE_sidelock"));
         command.args(["drain", "--url", &url]).args(more);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         command.spawn().expect("it starts").output_in_time()
@@ -254,7 +255,7 @@ async fn the_drain_command_shows_progress_and_returns_when_the_sidecar_has_stopp
 
     let mut pod = cluster.pod().start().await;
     let url = format!("unix:{}", pod.socket().display());
-    let done = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+    let done = clean_command(env!("CARGO_BIN_EXE_sidelock"))
         .args(["drain", "--url", &url])
         .output_in_time()
         .expect("it runs");

@@ -6,6 +6,8 @@ use std::fmt::Display;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use sidelock_testkit::environment::clean_command;
+
 /// No host has this address, so packets to it are lost.
 const UNUSED_MAC: &str = "02:00:00:00:00:01";
 
@@ -63,7 +65,7 @@ impl Net {
     /// Sidelock's binary on a host.
     pub fn on(&self, host: u16) -> Command {
         let [program, arguments @ ..] = self.launcher(host);
-        let mut command = Command::new(program);
+        let mut command = clean_command(program);
         command.args(arguments).arg(env!("CARGO_BIN_EXE_sidelock"));
         command
     }

@@ -1,11 +1,10 @@
 //! The standbys of an election are not contention.
 
-use std::process::Command;
-
 use reqwest::Method;
 use serde_json::{Value, json};
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::environment::clean_command;
 
 async fn until_finalized(cluster: &TestCluster, pod: &Pod) {
     pod.until("the newest table version", async || {
@@ -101,7 +100,7 @@ async fn the_command_line_claims_as_a_candidate_only_with_its_flag() {
         (&["a", "--candidate"][..], json!(true)),
         (&["b"], Value::Null),
     ] {
-        let output = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+        let output = clean_command(env!("CARGO_BIN_EXE_sidelock"))
             .args([
                 "acquire",
                 "--url",

@@ -4,6 +4,7 @@ use serde_json::Value;
 use sidelock_testkit::cluster::ports::free_port;
 use sidelock_testkit::cluster::redis::redis_call;
 use sidelock_testkit::cluster::wait::in_time;
+use sidelock_testkit::retries::report_retry;
 
 use crate::processes::Processes;
 
@@ -58,6 +59,7 @@ async fn each_kind_of_refusal_is_counted_by_command_and_logged_with_a_rate_limit
             break;
         }
         assert!(number < 20, "nothing is counted");
+        report_retry("the repeated SET was not counted");
     }
     let metrics = counted().await;
     processes.finish().await;

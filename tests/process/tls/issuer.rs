@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -19,6 +18,7 @@ use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::environment::clean_command;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -306,7 +306,7 @@ async fn useless_answers_of_the_issuer_leave_the_keys_in_use() {
 #[test]
 fn an_issuer_without_https_needs_a_key_file() {
     let certificates = Certificates::default();
-    let output = Command::new(binary::path())
+    let output = clean_command(binary::path())
         .args([
             "core",
             "--node-id=1",

@@ -1,7 +1,6 @@
 //! The rule that binds each namespace to its own prefix, and what operators see of denials and of invalid rules.
 
 use std::fs;
-use std::process::Command;
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -10,6 +9,7 @@ use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::environment::clean_command;
 
 const TILL: &str = "spiffe://example.org/ns/shop/sa/till";
 const OPEN: &str = "{identities: ['*'], prefixes: [''], may: [read, claim]}";
@@ -55,7 +55,7 @@ async fn until_metric(cluster: &TestCluster, series: &str, is_reached: impl Fn(f
 
 /// The output of an operator's command, with its warnings.
 fn operate(cluster: &TestCluster, args: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+    let mut command = clean_command(env!("CARGO_BIN_EXE_sidelock"));
     command.args(args).args(["--core-url", &cluster.url(1, "")]);
     let output = command
         .args(cluster.certificates().flags("ops"))

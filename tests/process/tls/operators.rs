@@ -1,13 +1,12 @@
 //! The operator HTTP of nodes with certificates.
 
-use std::process::Command;
-
 use reqwest::Method;
 use serde_json::json;
 use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::child::TimedCommand;
 use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::environment::clean_command;
 
 const RULES: &str = r#"
 rules:
@@ -168,7 +167,7 @@ async fn without_rules_no_certificate_may_change_the_cluster() {
     let (status, _) = answer.expect("an answer");
     assert_eq!(status, 200);
     // The command line can use the same certificate.
-    let output = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+    let output = clean_command(env!("CARGO_BIN_EXE_sidelock"))
         .args(["cluster", "status", "--core-url"])
         .arg(cluster.url(1, ""))
         .args(cluster.certificates().flags("ops"))

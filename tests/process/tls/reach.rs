@@ -1,12 +1,13 @@
 //! Without certificates, other machines can connect only if the user allows it.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use sidelock_testkit::cluster::child::TimedCommand;
+use sidelock_testkit::environment::clean_command;
 
 fn core(args: &[&str]) -> Output {
     let dir = tempfile::tempdir().expect("a folder");
-    Command::new(env!("CARGO_BIN_EXE_sidelock"))
+    clean_command(env!("CARGO_BIN_EXE_sidelock"))
         .args([
             "core",
             "--node-id",
@@ -50,7 +51,7 @@ fn a_node_does_not_listen_beyond_loopback_without_certificates() {
 #[test]
 fn a_sidecar_listens_beyond_this_machine_only_with_the_option() {
     let sidelock = |args: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+        let output = clean_command(env!("CARGO_BIN_EXE_sidelock"))
             .args(args)
             .output_in_time()
             .expect("it runs");
@@ -98,7 +99,7 @@ fn incomplete_tls_options_are_a_usage_error() {
 fn certs_writes_private_keys_that_only_the_owner_can_read() {
     let dir = tempfile::tempdir().expect("a folder");
     let certs = || {
-        Command::new(env!("CARGO_BIN_EXE_sidelock"))
+        clean_command(env!("CARGO_BIN_EXE_sidelock"))
             .args([
                 "certs",
                 "--sidecar",

@@ -9,6 +9,7 @@ use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::{WAIT_MAX, until};
+use sidelock_testkit::environment::clean_command;
 
 use reqwest::Method;
 
@@ -142,7 +143,8 @@ async fn an_authority_is_replaced_under_load_without_a_failed_claim() {
 /// Waits until `cluster status` shows three nodes, and exactly these users of an authority.
 async fn until_users(cluster: &TestCluster, authority: &str, users: &[&str]) {
     until("the users of the authority", async || {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        let mut command =
+            tokio::process::Command::from(clean_command(env!("CARGO_BIN_EXE_sidelock")));
         command.args(["cluster", "status", "--core-url", &cluster.url(1, "")]);
         let output = command
             .args(cluster.certificates().flags("watcher"))

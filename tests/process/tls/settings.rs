@@ -1,7 +1,6 @@
 //! Nodes whose settings differ: who may lead, what operators see, and changes of one node after the other.
 
 use std::fs;
-use std::process::Command;
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -11,6 +10,7 @@ use sidelock_testkit::cluster::http::send_to_node;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::until;
+use sidelock_testkit::environment::clean_command;
 
 use sidelock_testkit::cluster::token_signer::{ISSUER, Signer};
 
@@ -125,7 +125,7 @@ impl Site {
     /// What `sidelock cluster status` prints.
     async fn status(&self) -> String {
         let url = self.cluster.url(self.cluster.leader().await, "");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sidelock"));
+        let mut command = clean_command(env!("CARGO_BIN_EXE_sidelock"));
         command.args(["cluster", "status", "--core-url", &url]);
         let output = command
             .args(self.cluster.certificates().flags("ops"))

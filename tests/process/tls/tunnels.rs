@@ -1,7 +1,5 @@
 //! Sidecars that reach the leader only through another node.
 
-use std::process::Command;
-
 use futures::stream::{self, StreamExt};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -16,6 +14,8 @@ use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::sidecars::PodBuilder;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::{in_time, until};
+use sidelock_testkit::environment::clean_command;
+use sidelock_testkit::retries::report_retry;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
@@ -106,6 +106,9 @@ impl Site {
         let path = format!("/v1/claims/{id}");
         until("a grant", async || {
             let (status, _) = self.send(Method::PUT, &path, Some(body.clone())).await;
+            if status >= 300 {
+                report_retry(&format!("claim {id} got {status}"));
+            }
             (status < 300).then_some(())
         })
         .await;
@@ -244,7 +247,7 @@ async fn operators_see_the_tunnel_and_another_node_takes_it_over() {
     let metrics = site.pod().client().get(site.pod().url("/metrics"));
     let metrics = metrics.send().await.unwrap().text().await.unwrap();
     assert!(metrics.contains("sidelock_core_tunnels 1\n"), "{metrics}");
-    let status = Command::new(env!("CARGO_BIN_EXE_sidelock"))
+    let status = clean_command(env!("CARGO_BIN_EXE_sidelock"))
         .args([
             "cluster",
             "status",

@@ -6,6 +6,7 @@ use sidelock_table::version::NEWEST;
 use super::http;
 use super::test_cluster::TestCluster;
 use super::wait::{retry, until};
+use crate::retries::report_retry;
 
 /// A member in `GET /v1/cluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,6 +127,7 @@ impl TestCluster {
             if !leaderless(status, &body) {
                 break;
             }
+            report_retry(&format!("no leader for `{verb}`"));
             (status, body) = self.post(at, &path, &request).await;
         }
         assert_eq!(status, 200, "{verb} {node}: {body}");

@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::wait::in_call_time;
 use super::{binary, panics};
+use crate::environment::clean_command;
 
 /// The lines of each log that a failed test shows.
 const TAIL_LINES: usize = 12;
@@ -22,7 +23,7 @@ pub(super) fn command(
 ) -> Command {
     let mut words: Vec<OsString> = launcher.iter().map(Into::into).collect();
     words.push(binary.map_or_else(|| binary::path().into(), Into::into));
-    let mut command = Command::new(&words[0]);
+    let mut command = clean_command(&words[0]);
     command.args(&words[1..]).envs(env.iter().cloned());
     command
 }

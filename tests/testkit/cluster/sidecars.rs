@@ -47,7 +47,8 @@ impl TestCluster {
 
     /// A sidecar in this process that connects to node 1 through a proxy. `ttl` is the TTL of its session.
     pub async fn sidecar_behind_proxy(&self, ttl: Duration) -> (Arc<FleetSidecar>, Proxy) {
-        self.proxied_sidecar(ttl, Duration::from_millis(500)).await
+        // Enough for a few commits on a slow disk.
+        self.proxied_sidecar(ttl, Duration::from_secs(2)).await
     }
 
     /// The same, but its requests outlast the pause before a reconnection, which grows to a second after many cuts.

@@ -11,6 +11,7 @@ use std::process::{Child, Command, Stdio};
 use super::cause::{Delay, DiskCall};
 use super::namespace::{run, run_with_input};
 use super::stderr::LogPipe;
+use crate::environment::clean_command;
 
 /// The source of a library that shifts the wall clock of a process on x86-64.
 pub const WALL_CLOCK: &str = include_str!("wall_clock.c");
@@ -105,7 +106,7 @@ impl Host {
 
     /// A command in the host's network.
     pub(super) fn command(&self, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
+        let mut command = clean_command("nsenter");
         let network = format!("--net={}", self.dir.join("network").display());
         command.args([&network, program]);
         command

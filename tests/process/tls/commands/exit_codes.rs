@@ -4,6 +4,7 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::wait::{in_time, until};
+use sidelock_testkit::retries::report_retry;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::site::{Site, claim, finish};
@@ -115,6 +116,7 @@ async fn assert_code(site: &Site, line: &str, has_reader: bool, expected: i32) {
     let mut outcome = answered().await;
     // On a busy machine, a request can time out.
     if outcome.code == Some(69) && expected != 69 {
+        report_retry(&format!("`{line}` exited with 69"));
         outcome = answered().await;
     }
     assert_eq!(outcome.code, Some(expected), "{line}: {outcome:?}");

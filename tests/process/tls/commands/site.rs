@@ -7,6 +7,8 @@ use sidelock_testkit::cluster::certificates::Certificates;
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 use sidelock_testkit::cluster::wait::{WAIT_MAX, until};
+use sidelock_testkit::environment::clean_command;
+use sidelock_testkit::retries::report_retry;
 use tempfile::TempDir;
 use tokio::process::Command;
 
@@ -63,7 +65,7 @@ impl Site {
             .replace("@node", &format!("--core-url {node}"))
             .replace("@pod", &format!("--url {pod}"));
         let path = |file| self.cluster.certificates().path(file);
-        let mut command = Command::new(BINARY);
+        let mut command = Command::from(clean_command(BINARY));
         command
             .args(line.split_whitespace())
             .envs([("SIDELOCK_CORE_URL", node), ("SIDELOCK_URL", pod)])
@@ -81,8 +83,14 @@ impl Site {
 
     /// Repeats the command during an election, which a busy machine can cause.
     pub async fn stdout(&self, line: &str) -> String {
-        let answered =
-            async || Some(finish(&mut self.command(line)).await).filter(|it| it.code != Some(69));
+        let answered = async || {
+            let outcome = finish(&mut self.command(line)).await;
+            if outcome.code == Some(69) {
+                report_retry(&format!("`{line}` exited with 69"));
+                return None;
+            }
+            Some(outcome)
+        };
         let outcome = until(line, answered).await;
         assert_eq!(outcome.code, Some(0), "{line}: {outcome:?}");
         outcome.stdout

@@ -105,10 +105,10 @@ class Lists(InFolder):
 
     def test_the_main_stages_always_run_and_the_full_run_adds_to_them(self):
         always, full = self.stages(), self.stages("full")
-        main = {"test", "slow", "lint", "clippy", "properties", "sim", "quorum", "mutants", "compat", "upgrade", "contract",
-                "clients", "chart", "redis", "redis-timed", "guide", "proxies"}
+        main = {"build", "test", "slow", "lint", "clippy", "properties", "sim", "quorum", "compat", "compat-api", "upgrade", "contract",
+                "clients", "chart", "alerts", "redis"}
         self.assertLess(main, set(always))
-        self.assertLess({*always, "gray", "k8s"}, set(full))
+        self.assertLess({*always, "mutants", "upgrade-both", "redis-libs", "redis-timed", "guide", "proxies", "gray", "k8s"}, set(full))
         self.assertCountEqual(full, set(full))
 
     def test_single_stages_get_what_they_need(self):

@@ -139,6 +139,10 @@ portable: setup ## Test the implementation for macOS on Linux, and type-check Si
 bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=quick|contention|figures|full
 	@scripts/bench $(or $(FORM),quick)
 
+.PHONY: compare
+compare: $(if $(NEW),,build) ## Find ordinary apps that run worse than on an earlier release: make compare OLD=0.5.0 ROWS="batches election"
+	@loadtest/compare/main.py $(if $(OLD),--old "$(OLD)") $(if $(NEW),--new "$(NEW)") $(ROWS)
+
 .PHONY: openapi
 openapi: build ## Generate openapi/sidelock.json and openapi/node.json from the code
 	@mkdir -p openapi

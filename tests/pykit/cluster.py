@@ -19,11 +19,12 @@ class Cluster:
     env       the whole environment of each process; default: that of the test
     tls       Certificates; default: plaintext
     rules     access rules: a list, or the text of a file
+    route     maps a founding node's address to the one that nodes and sidecars call, such as that of a relay
 
     In a fleet, the cluster has the name of its directory.
     """
 
-    def __init__(self, binary, directory, *, size=3, sidecars=0, flags=(), env=None, tls=None, rules=None):
+    def __init__(self, binary, directory, *, size=3, sidecars=0, flags=(), env=None, tls=None, rules=None, route=None):
         binaries = binary if isinstance(binary, list) else [binary] * size
         self.binary = binaries[0] if binaries else binary
         self.directory, self.name = Path(directory), Path(directory).name
@@ -35,7 +36,8 @@ class Cluster:
             file.write_text(rules if isinstance(rules, str) else json.dumps({"rules": rules}))
             self._flags += ["--rules", str(file)]
         founders = {number: reserve_address() for number in range(1, size + 1)}
-        peers = ",".join(f"{number}={grpc}" for number, grpc in founders.items())
+        self._routes = {grpc: route(grpc) if route else grpc for grpc in founders.values()}
+        peers = ",".join(f"{number}={self._routes[grpc]}" for number, grpc in founders.items())
         for (number, grpc), program in zip(founders.items(), binaries, strict=True):
             self.add_node(number, "--peers", peers, grpc=grpc, binary=program)
         for number in range(1, sidecars + 1):
@@ -64,7 +66,7 @@ class Cluster:
         `core` lists the addresses that the sidecar calls; default: those of all nodes.
         `credential_flags` replace the flags for the identity or certificate."""
         http, redis = reserve_address(), reserve_address() if serves_redis else None
-        core = core or [node.grpc for node in self.nodes.values()]
+        core = core or [self._routes.get(node.grpc, node.grpc) for node in self.nodes.values()]
         command = [self.binary, "sidecar", "--core", ",".join(core), "--http", http, *flags]
         command += credential_flags or (self._tls.flags(name) if self._tls else ["--identity", name])
         if name_prefix:

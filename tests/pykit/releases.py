@@ -3,7 +3,12 @@
 from pathlib import Path
 
 
+def commits_by_version() -> dict[str, str]:
+    """The full commit of each release, newest first."""
+    lines = (Path(__file__).resolve().parents[1] / "compat/releases.txt").read_text().splitlines()
+    return dict(line.split() for line in lines if line[:1].isdigit())
+
+
 def released_commits() -> list[str]:
     """The short commit of each release, oldest first. Its recorded files have this name."""
-    lines = (Path(__file__).resolve().parents[1] / "compat/releases.txt").read_text().splitlines()
-    return [line.split()[1][:7] for line in reversed(lines) if line[:1].isdigit()]
+    return [commit[:7] for commit in reversed(commits_by_version().values())]

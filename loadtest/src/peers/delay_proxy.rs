@@ -1,31 +1,12 @@
 //! A TCP proxy that delays all bytes, as a network between hosts does. It uses threads, because tokio's timers count whole
-//! milliseconds.
+//! milliseconds. `make compare` compiles this file without cargo, so it may use only the standard library.
+#![expect(clippy::disallowed_methods, reason = "no lease depends on this clock")]
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
-
-use sidelock::platform::clock::{BootClock, Clock, Instant};
-use sidelock_testkit::faults::slow_syncs::SlowSyncs;
-
-/// What links and disks add to the times of this machine.
-#[derive(Debug, Clone, Copy)]
-pub struct Delays {
-    /// For each message to or from a node.
-    pub one_way: Duration,
-    pub sync_ms: u64,
-}
-
-impl Delays {
-    pub fn slow_syncs(self, folder: &Path) -> io::Result<Option<SlowSyncs>> {
-        (self.sync_ms > 0)
-            .then(|| SlowSyncs::new(folder, self.sync_ms))
-            .transpose()
-    }
-}
+use std::time::{Duration, Instant};
 
 /// Starts a proxy for a port on loopback, and returns its own port. It runs until the process ends.
 pub fn start(target: u16, one_way: Duration) -> io::Result<u16> {
@@ -62,13 +43,13 @@ fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
         let mut buffer = [0; 1 << 16];
         while let Ok(count @ 1..) = from.read(&mut buffer)
             && sender
-                .send((BootClock.now() + delay, buffer[..count].to_vec()))
+                .send((Instant::now() + delay, buffer[..count].to_vec()))
                 .is_ok()
         {}
     });
     thread::spawn(move || {
         for (due, chunk) in chunks {
-            thread::sleep(due.since(BootClock.now()));
+            thread::sleep(due.saturating_duration_since(Instant::now()));
             if to.write_all(&chunk).is_err() {
                 break;
             }

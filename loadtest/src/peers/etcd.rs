@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use sidelock_testkit::faults::slow_syncs::SlowSyncs;
 
 use super::certificates::{Certificates, Subject};
-use super::delay_proxy::{self, Delays};
+use super::delay_proxy;
+use super::delays::Delays;
 use super::paths::{program, scratch};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::servers::Servers;

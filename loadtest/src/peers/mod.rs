@@ -5,6 +5,7 @@ pub mod cgroup;
 mod consul;
 mod dapr;
 pub mod delay_proxy;
+pub mod delays;
 mod echo;
 pub mod etcd;
 mod paths;

@@ -14,7 +14,8 @@ use sidelock_testkit::faults::slow_syncs::SlowSyncs;
 
 use super::certificates::{Certificates, Subject};
 use super::cgroup::Cgroup;
-use super::delay_proxy::{self, Delays};
+use super::delay_proxy;
+use super::delays::Delays;
 use super::paths::{scratch, scratch_in_memory};
 use super::process::{Process, first_line, free_port, wait_for};
 use super::running_system::{Access, RunningSystem};

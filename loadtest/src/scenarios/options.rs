@@ -7,7 +7,7 @@ use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 
 use crate::clients::GiveUp;
 use crate::footprint::kinds::KINDS;
-use crate::peers::delay_proxy::Delays;
+use crate::peers::delays::Delays;
 
 /// The default duration of the long run.
 pub const LONG_SECONDS: u64 = 1200;

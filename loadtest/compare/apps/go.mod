@@ -1,0 +1,7 @@
+module apps
+
+go 1.22
+
+require sidelock.dev/go v0.0.0
+
+replace sidelock.dev/go => ../../../clients/go

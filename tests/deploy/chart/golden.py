@@ -31,7 +31,9 @@ def masked(text):
         for margin in ("    ", "  "):
             block = margin + content.rstrip("\n").replace("\n", "\n" + margin)
             text = text.replace(block, f"{margin}<files/{name}>")
-    return re.sub(r"[ \t]+$", "", text, flags=re.MULTILINE)
+    text = re.sub(r"[ \t]+$", "", text, flags=re.MULTILINE)
+    # Helm's versions differ in the empty lines at the end of a document.
+    return re.sub(r"\n+(?=\n---\n|\n\Z)", "", text)
 
 
 def check(world):

@@ -170,7 +170,6 @@ spec:
       app.kubernetes.io/component: test
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/core/disruptionbudget.yaml
 apiVersion: policy/v1
@@ -194,7 +193,6 @@ spec:
       app.kubernetes.io/name: sidelock
       app.kubernetes.io/instance: sidelock
       app.kubernetes.io/component: core
-
 ---
 # Source: sidelock/templates/injector/disruptionbudget.yaml
 apiVersion: policy/v1
@@ -217,7 +215,6 @@ spec:
       app.kubernetes.io/name: sidelock
       app.kubernetes.io/instance: sidelock
       app.kubernetes.io/component: injector
-
 ---
 # Source: sidelock/templates/core/serviceaccount.yaml
 apiVersion: v1
@@ -234,7 +231,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -251,7 +247,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: v1
@@ -311,7 +306,6 @@ data:
     join: sidelock-core.locks.svc.cluster.local:5626
   sidelock-core-8.yaml: |
     join: sidelock-core.locks.svc.cluster.local:5626
-
 ---
 # Source: sidelock/templates/core/rules.yaml
 apiVersion: v1
@@ -350,7 +344,6 @@ data:
       - claim
       prefixes:
       - sidelock-test/
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -392,7 +385,6 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-keeper
     namespace: locks
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -538,7 +530,6 @@ spec:
       port: 5627
       targetPort: http
       appProtocol: https
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -703,7 +694,6 @@ spec:
             items:
               - key: ca.crt
                 path: ca.crt
-
 ---
 # Source: sidelock/templates/keeper/deployment.yaml
 apiVersion: apps/v1
@@ -812,7 +802,6 @@ spec:
             defaultMode: 0440
             # At an installation, this pod starts before the secret exists.
             optional: true
-
 ---
 # Source: sidelock/templates/core/statefulset.yaml
 apiVersion: apps/v1
@@ -1024,7 +1013,6 @@ spec:
         resources:
           requests:
             storage: "8Gi"
-
 ---
 # Source: sidelock/templates/injector/webhook.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -1430,7 +1418,6 @@ spec:
               path: token
               audience: sidelock
               expirationSeconds: 600
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: batch/v1
@@ -1548,4 +1535,3 @@ spec:
             defaultMode: 0440
             # At an installation, this pod starts before the secret exists.
             optional: true
-

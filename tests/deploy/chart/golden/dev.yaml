@@ -14,7 +14,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -31,7 +30,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/certificates/selfsigned.yaml
 apiVersion: v1
@@ -74,7 +72,6 @@ data:
   tls.crt: <made by Helm>
   tls.key: <made by Helm>
   ca.crt: <made by Helm>
-
 ---
 # Source: sidelock/templates/core/nodes.yaml
 apiVersion: v1
@@ -110,7 +107,6 @@ data:
     join: sidelock-core.locks.svc.cluster.local:5626
   sidelock-core-8.yaml: |
     join: sidelock-core.locks.svc.cluster.local:5626
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -171,7 +167,6 @@ spec:
     - name: http
       port: 5627
       targetPort: http
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -322,7 +317,6 @@ spec:
               - key: tls.key
                 path: tls.key
             defaultMode: 0440
-
 ---
 # Source: sidelock/templates/core/statefulset.yaml
 apiVersion: apps/v1
@@ -468,7 +462,6 @@ spec:
             name: sidelock-nodes
         - name: data
           emptyDir: {}
-
 ---
 # Source: sidelock/templates/injector/webhook.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -670,4 +663,3 @@ spec:
         readOnlyRootFilesystem: true
         capabilities:
           drop: [ALL]
-

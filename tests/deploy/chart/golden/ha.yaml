@@ -226,7 +226,6 @@ spec:
       app.kubernetes.io/component: test
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/core/disruptionbudget.yaml
 apiVersion: policy/v1
@@ -250,7 +249,6 @@ spec:
       app.kubernetes.io/name: sidelock
       app.kubernetes.io/instance: sidelock
       app.kubernetes.io/component: core
-
 ---
 # Source: sidelock/templates/injector/disruptionbudget.yaml
 apiVersion: policy/v1
@@ -273,7 +271,6 @@ spec:
       app.kubernetes.io/name: sidelock
       app.kubernetes.io/instance: sidelock
       app.kubernetes.io/component: injector
-
 ---
 # Source: sidelock/templates/core/serviceaccount.yaml
 apiVersion: v1
@@ -290,7 +287,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -307,7 +303,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: v1
@@ -367,7 +362,6 @@ data:
     join: sidelock-core.locks.svc.cluster.local:5626
   sidelock-core-8.yaml: |
     join: sidelock-core.locks.svc.cluster.local:5626
-
 ---
 # Source: sidelock/templates/core/rules.yaml
 apiVersion: v1
@@ -406,7 +400,6 @@ data:
       - claim
       prefixes:
       - sidelock-test/
-
 ---
 # Source: sidelock/templates/monitoring/dashboards.yaml
 apiVersion: v1
@@ -426,8 +419,6 @@ metadata:
 data:
   sidelock.json: |
     <files/dashboard.json>
-
-
 ---
 # Source: sidelock/templates/recovery/volume.yaml
 apiVersion: v1
@@ -452,7 +443,6 @@ spec:
   resources:
     requests:
       storage: 8Gi
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -524,7 +514,6 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-keeper
     namespace: locks
-
 ---
 # Source: sidelock/templates/core/services.yaml
 apiVersion: v1
@@ -589,7 +578,6 @@ spec:
       port: 5627
       targetPort: http
       appProtocol: https
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -752,7 +740,6 @@ spec:
             items:
               - key: ca.crt
                 path: ca.crt
-
 ---
 # Source: sidelock/templates/keeper/deployment.yaml
 apiVersion: apps/v1
@@ -854,7 +841,6 @@ spec:
             defaultMode: 0440
             # At an installation, this pod starts before the secret exists.
             optional: true
-
 ---
 # Source: sidelock/templates/core/statefulset.yaml
 apiVersion: apps/v1
@@ -1064,7 +1050,6 @@ spec:
         resources:
           requests:
             storage: "20Gi"
-
 ---
 # Source: sidelock/templates/recovery/jobs.yaml
 apiVersion: batch/v1
@@ -1248,7 +1233,6 @@ spec:
             defaultMode: 0440
         - name: data
           emptyDir: {}
-
 ---
 # Source: sidelock/templates/recovery/jobs.yaml
 apiVersion: batch/v1
@@ -1529,7 +1513,6 @@ webhooks:
     reinvocationPolicy: IfNeeded
     matchPolicy: Equivalent
     sideEffects: None
-
 ---
 # Source: sidelock/templates/certificates/certmanager.yaml
 apiVersion: cert-manager.io/v1
@@ -1644,7 +1627,6 @@ spec:
     name: sidelock-ca
     kind: Issuer
     group: cert-manager.io
-
 ---
 # Source: sidelock/templates/certificates/certmanager.yaml
 apiVersion: cert-manager.io/v1
@@ -1715,7 +1697,6 @@ spec:
           replacement: locks/sidelock
         - targetLabel: cell # deprecated name of `cluster`
           replacement: locks/sidelock
-
 ---
 # Source: sidelock/templates/monitoring/prometheusrule.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -1745,7 +1726,6 @@ spec:
           expr: vector(612000)
           labels:
             cluster: locks/sidelock
-
 ---
 # Source: sidelock/templates/monitoring/servicemonitor.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -2145,7 +2125,6 @@ spec:
               path: token
               audience: sidelock
               expirationSeconds: 600
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: batch/v1
@@ -2257,4 +2236,3 @@ spec:
             defaultMode: 0440
             # At an installation, this pod starts before the secret exists.
             optional: true
-

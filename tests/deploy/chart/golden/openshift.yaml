@@ -173,7 +173,6 @@ spec:
       app.kubernetes.io/component: test
   # Nothing calls these pods.
   policyTypes: [Ingress]
-
 ---
 # Source: sidelock/templates/core/disruptionbudget.yaml
 apiVersion: policy/v1
@@ -197,7 +196,6 @@ spec:
       app.kubernetes.io/name: sidelock
       app.kubernetes.io/instance: sidelock
       app.kubernetes.io/component: core
-
 ---
 # Source: sidelock/templates/injector/disruptionbudget.yaml
 apiVersion: policy/v1
@@ -220,7 +218,6 @@ spec:
       app.kubernetes.io/name: sidelock
       app.kubernetes.io/instance: sidelock
       app.kubernetes.io/component: injector
-
 ---
 # Source: sidelock/templates/core/serviceaccount.yaml
 apiVersion: v1
@@ -237,7 +234,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -254,7 +250,6 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: sidelock-0.7.0
 automountServiceAccountToken: false
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: v1
@@ -314,7 +309,6 @@ data:
     join: sidelock-core.locks.svc.cluster.local:5626
   sidelock-core-8.yaml: |
     join: sidelock-core.locks.svc.cluster.local:5626
-
 ---
 # Source: sidelock/templates/core/rules.yaml
 apiVersion: v1
@@ -353,7 +347,6 @@ data:
       - claim
       prefixes:
       - sidelock-test/
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -395,7 +388,6 @@ subjects:
   - kind: ServiceAccount
     name: sidelock-keeper
     namespace: locks
-
 ---
 # Source: sidelock/templates/keeper/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -541,7 +533,6 @@ spec:
       port: 5627
       targetPort: http
       appProtocol: https
-
 ---
 # Source: sidelock/templates/injector/service.yaml
 apiVersion: v1
@@ -702,7 +693,6 @@ spec:
             items:
               - key: ca.crt
                 path: ca.crt
-
 ---
 # Source: sidelock/templates/keeper/deployment.yaml
 apiVersion: apps/v1
@@ -806,7 +796,6 @@ spec:
             defaultMode: 0440
             # At an installation, this pod starts before the secret exists.
             optional: true
-
 ---
 # Source: sidelock/templates/core/statefulset.yaml
 apiVersion: apps/v1
@@ -1013,7 +1002,6 @@ spec:
         resources:
           requests:
             storage: "8Gi"
-
 ---
 # Source: sidelock/templates/injector/webhook.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -1112,7 +1100,6 @@ webhooks:
     reinvocationPolicy: IfNeeded
     matchPolicy: Equivalent
     sideEffects: None
-
 ---
 # Source: sidelock/templates/monitoring/podmonitor.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -1148,7 +1135,6 @@ spec:
           replacement: locks/sidelock
         - targetLabel: cell # deprecated name of `cluster`
           replacement: locks/sidelock
-
 ---
 # Source: sidelock/templates/monitoring/prometheusrule.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -1166,8 +1152,6 @@ metadata:
     helm.sh/chart: sidelock-0.7.0
 spec:
   <files/rules.yaml>
-
-
 ---
 # Source: sidelock/templates/monitoring/servicemonitor.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -1565,7 +1549,6 @@ spec:
               path: token
               audience: sidelock
               expirationSeconds: 600
-
 ---
 # Source: sidelock/templates/keeper/hook.yaml
 apiVersion: batch/v1
@@ -1678,4 +1661,3 @@ spec:
             defaultMode: 0440
             # At an installation, this pod starts before the secret exists.
             optional: true
-

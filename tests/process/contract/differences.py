@@ -39,6 +39,14 @@ TITLES = {
     "spans": "traces",
     "waited_ms": "reported waiting time",
 }
+# One title for a list that is too long to read. If the promises of a difference change, its title no longer applies.
+LIST_TITLES = {
+    "queue order; wait timeout; renewing while waiting; waiters that give up; maximum queue length; deadlock detection;"
+    " detection of large deadlocks; reported waiting time": "waiting",
+    "lease expiry; breaking a lock; breaking a lock near its maximum hold time; breaking a lock by force;"
+    " notice that a lock is closed": "notice of a loss or a closure",
+    "maximum hold time; renewing near the maximum hold time; breaking a lock near its maximum hold time": "maximum hold time",
+}
 
 
 @dataclasses.dataclass
@@ -48,8 +56,8 @@ class Difference:
     text: str
 
     def row(self):
-        titles = [TITLES.get(name, name) for name in self.promises]
-        return f"| {', '.join(self.kinds)} | {'; '.join(titles)} | {self.text} |"
+        titles = "; ".join(TITLES.get(name, name) for name in self.promises)
+        return f"| {', '.join(self.kinds)} | {LIST_TITLES.get(titles, titles)} | {self.text} |"
 
 
 NOT_UNDER_QUOTA = Difference(
@@ -113,8 +121,8 @@ NEVER_WAITS = Difference(
     ["Redis"],
     ["queue order", "wait timeout", "renewed waiter", "abandoned waiters", "queue limit", "deadlock", "large deadlock",
      "waited_ms"],
-    "A Redis client never joins the wait queue, so none of these features applies to it. If the lock is taken, `SET NX`"
-    " fails at once. `SET NX` never gets a lock ahead of a waiting claim.")
+    "A Redis client never joins the wait queue, so wait timeouts, queue limits and deadlock detection do not apply. If"
+    " the lock is taken, `SET NX` fails at once. `SET NX` never gets a lock ahead of a waiting claim.")
 CLOSED_IS_TAKEN = Difference(
     ["Redis"], ["closure"],
     "If an operator has [closed the lock](../operate/maintenance.md#closing-locks), `SET NX` responds as if the lock were"

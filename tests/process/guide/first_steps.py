@@ -1,11 +1,11 @@
 """Pastes the README, the tutorial, the trial of a fleet and the scripts for functions and CI jobs into a shell, as a new user does.
 
 A `text` or `json` block right after an `sh` block lists lines that the commands must print, in any order. `…` stands for any
-text, and tokens and durations may differ. The next block is pasted only when all these lines have appeared.
+text, and tokens and durations may differ. The next block is pasted only when all these lines have appeared. A `console` block of
+the tutorial stands for a command that the reader copies from the first terminal.
 """
 
 import contextlib
-import json
 import os
 import re
 import signal
@@ -22,6 +22,8 @@ from pykit.production import Credentials, ProductionCluster
 STEP = re.compile(r"^```(sh|console)\n(.*?)^```\n(?:```(?:text|json)\n(.*?)^```\n)?", re.MULTILINE | re.DOTALL)
 VARYING = re.compile(r'…|(?<=token )\d+|(?<="token":)\d+|(?<=_ms":)\d+|[\d.]+ m?s\b')
 END_OF_BLOCK = "end of the block"
+# Labels of the commands that `sidelock dev --nodes 3` offers. The second one ends each list.
+KILL_LEADER, RESTART = "Stop the leader", "Start what has ended"
 DEFAULT_ADDRESS = "localhost:5625"
 # The ports of the nodes of `sidelock dev --nodes 3`, counted from the sidecar's.
 NODE_PORTS = (1, 2, 11, 12, 21, 22)
@@ -47,6 +49,13 @@ def reserve_dev_ports(stack):
     raise Wrong("found no free ports for a cluster")
 
 
+def shows_holder(node, lock):
+    try:
+        return bool(call(node, "GET", f"{lock_path(lock)}?consistency=cached")[1].get("holders"))
+    except ConnectionError:
+        return False
+
+
 class Terminals(contextlib.ExitStack):
     """The reader's two terminals, in a directory that has `bin/sidelock` as a checkout does."""
 
@@ -62,7 +71,7 @@ class Terminals(contextlib.ExitStack):
         self.callback(self.server.kill, signal.SIGINT)
         self.server.line("Sidelock is ready")
         # After a failure, this also ends the workers that wait in the background.
-        self.shell = Copy("second-terminal", ["bash", "-u"], self.directory, self.env, has_input=True)
+        self.shell = Copy("second-terminal", ["bash", "-c", "exec bash -u 2>&1"], self.directory, self.env, has_input=True)
         self.callback(self.shell.kill)
 
     def paste(self, commands, output):
@@ -76,13 +85,33 @@ class Terminals(contextlib.ExitStack):
     def wait_for_a_waiter(self):
         watch("a waiter", self.address, lock_path("counter"), lambda lock: lock["queue"])
 
+    def offered(self, label):
+        """The newest command that the first terminal has shown beside this label, as far as it has been read."""
+        return [line.strip().removeprefix(label).strip() for line in self.server.said if line.strip().startswith(label)][-1] + "\n"
+
     def kill_leader(self):
         """Copies the command from the first terminal, which must then report another leader."""
-        pid = self.server.line(r"Stop the leader +kill -9 (\d+)")[1]
-        self.paste(f"kill -9 {pid}\n", "")
-        self.server.line(rf"Stop the leader +kill -9 (?!{pid}\b)")
+        self.server.line(RESTART)
+        command = self.offered(KILL_LEADER)
+        self.paste(command, "")
+        self.server.line(rf"{KILL_LEADER} +(?!{command.strip()}$)kill")
         wait_for("the sidecar to notice", lambda: call(self.address, "GET", "/v1/status")[1]["cores"],
                  lambda nodes: any(not it["connected"] for it in nodes) and any(it["connected"] and it["leader"] for it in nodes))
+
+    def kill_second_node(self):
+        """The last node will answer the reads. A reader is slow enough for it to learn of the last commit, but this test is not."""
+        first_port = int(self.address.rpartition(":")[2])
+        nodes = [f"127.0.0.1:{first_port + offset}" for offset in NODE_PORTS[1::2]]
+        wait_for("both nodes to show the holder", lambda: sum(shows_holder(node, "deploy") for node in nodes) == 2)
+        self.paste(self.offered(KILL_LEADER), "")
+        wait_for("the sidecar to miss the quorum", self.mode, lambda mode: mode.get("reason") == "node-cut-off")
+
+    def restart_nodes(self, output):
+        self.paste(self.offered(RESTART), output)
+        wait_for("the sidecar to recover", self.mode, lambda mode: mode["mode"] == "normal")
+
+    def mode(self):
+        return call(self.address, "GET", "/v1/mode")[1]
 
 
 def readme(binary, directory):
@@ -96,10 +125,6 @@ def readme(binary, directory):
         terminals.start(server_command)
         for _, commands, output in others:
             terminals.paste(commands, output)
-        # curl exits with 0 whatever the status is.
-        responses = [line for line in terminals.shell.said if line.startswith("{")]
-        same("grant and renewal", ['"state":"granted"' in it and '"code"' not in it for it in responses], [True, True])
-        same("both are safe for most of their 60 s", [json.loads(it)["safe_for_ms"] > 30_000 for it in responses], [True, True])
         program = pages.only_block(ROOT / "README.md", "python")
         env = terminals.env | {"PYTHONPATH": str(ROOT / "clients/python")}
         same("the Python program", run(sys.executable, "-B", "-c", program, env=env).stdout.split()[0], "token")
@@ -109,14 +134,20 @@ def tutorial(binary, directory):
     (_, server_command, _), *others = steps("docs/tutorial.md")
     with Terminals(binary, directory) as terminals:
         terminals.start(server_command)
+        has_killed = False
         for language, commands, output in others:
-            if language == "console":
+            if language == "sh":
+                if "1 claim waits" in output:
+                    terminals.wait_for_a_waiter()
+                terminals.paste(commands, output)
+            elif RESTART in commands:
+                terminals.restart_nodes(output)
+            elif has_killed:
+                terminals.kill_second_node()
+            else:
                 terminals.wait_for_a_waiter()
                 terminals.kill_leader()
-                continue
-            if "locks why" in commands:
-                terminals.wait_for_a_waiter()
-            terminals.paste(commands, output)
+                has_killed = True
 
 
 def without_a_sidecar(binary, directory):

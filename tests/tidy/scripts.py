@@ -107,8 +107,9 @@ class Lists(InFolder):
         always, full = self.stages(), self.stages("full")
         main = {"build", "test", "slow", "lint", "clippy", "properties", "sim", "quorum", "compat", "compat-api", "upgrade", "contract",
                 "clients", "chart", "alerts", "redis"}
+        before_release = {"mutants", "upgrade-both", "clients-all", "redis-libs", "redis-timed", "guide", "proxies", "gray", "k8s"}
         self.assertLess(main, set(always))
-        self.assertLess({*always, "mutants", "upgrade-both", "redis-libs", "redis-timed", "guide", "proxies", "gray", "k8s"}, set(full))
+        self.assertLess({*always, *before_release}, set(full))
         self.assertCountEqual(full, set(full))
 
     def test_single_stages_get_what_they_need(self):

@@ -140,7 +140,7 @@ bench: build ## Compare with etcd, Redis, ZooKeeper and others: make bench FORM=
 	@scripts/bench $(or $(FORM),quick)
 
 .PHONY: compare
-compare: $(if $(NEW),,build) ## Find ordinary apps that run worse than on an earlier release: make compare OLD=0.5.0 ROWS="batches election"
+compare: $(if $(filter checkout,$(OLD) $(or $(NEW),checkout)),build) ## Find ordinary apps that run worse than on an earlier release: make compare OLD=0.5.0 ROWS="batches election"
 	@loadtest/compare/main.py $(if $(OLD),--old "$(OLD)") $(if $(NEW),--new "$(NEW)") $(ROWS)
 
 .PHONY: openapi

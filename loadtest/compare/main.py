@@ -37,14 +37,13 @@ def compare_row(row: Row, builds: dict[str, Build], logs: Path) -> tuple[Result,
             break
     old, new = runs["old"][-1], runs["new"][-1]
     if not old.done and not new.done:
-        raise ValueError("the app has done no job on either version")
+        raise ValueError(f"the app has done no job on either version: see app-0.log in {logs}/new-1")
     return old, new, worse
 
 
-def compare(rows: list[Row], builds: dict[str, Build]) -> int:
-    (ROOT / "target/compare").mkdir(parents=True, exist_ok=True)
-    logs, began = Path(tempfile.mkdtemp(prefix="run-", dir=ROOT / "target/compare")), time.monotonic()
-    worse_rows, failures = 0, []
+def print_table(rows: list[Row], builds: dict[str, Build], logs: Path) -> int:
+    """Returns the exit code."""
+    worse_rows, failures, began = 0, [], time.monotonic()
     print(f"{builds['old'].name} → {builds['new'].name}\n\n{table.header()}", flush=True)
     for row in rows:
         try:
@@ -58,11 +57,19 @@ def compare(rows: list[Row], builds: dict[str, Build]) -> int:
         if not (worse or old.errors or new.errors):
             shutil.rmtree(logs / row.name)
     print("", *failures, f"{worse_rows} of {len(rows)} rows are worse, in {time.monotonic() - began:.0f} s", sep="\n")
-    if any(logs.iterdir()):
-        print(f"The logs of rows with marks or errors are in {logs}")
-    else:
-        logs.rmdir()
     return 2 if failures else 1 if worse_rows else 0
+
+
+def compare(rows: list[Row], builds: dict[str, Build]) -> int:
+    (ROOT / "target/compare").mkdir(parents=True, exist_ok=True)
+    logs = Path(tempfile.mkdtemp(prefix="run-", dir=ROOT / "target/compare"))
+    try:
+        return print_table(rows, builds, logs)
+    finally:
+        if any(logs.iterdir()):
+            print(f"The logs of rows that were marked, had errors or did not finish are in {logs}")
+        else:
+            logs.rmdir()
 
 
 def main() -> int:

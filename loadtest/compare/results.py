@@ -25,7 +25,7 @@ def parse_jobs(log: str) -> list[JobRecord]:
     """Each line has a job's number, the time, and one of `begin LOCK`, `acquired -` and `end OUTCOME`."""
     jobs: dict[str, JobRecord] = {}
     for line in log.splitlines():
-        match line.split():
+        match line.split(maxsplit=3):
             case [number, second, "begin", lock]:
                 jobs[number] = JobRecord(None if lock == "-" else lock, float(second))
             case [number, second, "acquired", _]:

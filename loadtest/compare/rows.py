@@ -24,13 +24,22 @@ class Row:
         return self.app.stem if self.event == "none" else f"{self.app.stem}+{self.event}"
 
 
+def _stated_settings(source: str) -> dict[str, str]:
+    """The lines `name: value` of the comments before the imports. A lower-case word counts even if it is unknown, to find typos."""
+    head = re.split(r"(?m)^(?:import \w|from \S+ import |package \w+$)", source)[0]
+    lines = (line.strip('\t #/"') for line in head.splitlines())
+    found = (re.fullmatch(rf"([a-z]+(?=: )|(?i:{'|'.join(DEFAULTS)})):(.*)", line) for line in lines)
+    return {it[1].lower(): it[2].replace(",", " ").strip() for it in found if it}
+
+
 def rows_of(app: Path) -> list[Row]:
-    comment = re.split(r"(?m)^(?:import|from|package) ", app.read_text())[0]
-    settings = DEFAULTS | dict(re.findall(r"(?m)^(?:// )?([a-z]+): (.*\S)", comment))
+    settings = DEFAULTS | _stated_settings(app.read_text(encoding="utf-8-sig"))
     events, pods, seconds, page = settings["events"].split(), settings["pods"], settings["seconds"], settings["page"]
     for kind, used, known in (("setting", settings, DEFAULTS), ("event", events, EVENTS), ("state of the page", [page], ["open", "closed"])):
         if unknown := sorted(set(used) - set(known)):
             raise ValueError(f"{app.name}: unknown {kind} {unknown[0]!r}; choose from {', '.join(known)}")
+    if not events:
+        raise ValueError(f"{app.name}: events needs at least one of {', '.join(EVENTS)}")
     if not all(it.isdecimal() and int(it) for it in (pods, seconds)):
         raise ValueError(f"{app.name}: pods and seconds must be whole numbers above 0")
     return [Row(app, event, int(pods), int(seconds), tuple(settings["expected"].split()), page == "open") for event in events]

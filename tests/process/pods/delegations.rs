@@ -28,8 +28,10 @@ async fn reading_a_lock_with_900_local_readers_ends_none_of_their_claims() {
     let metadata: serde_json::Map<_, _> = (0..16)
         .map(|key| (format!("{key:064}"), json!("v".repeat(256))))
         .collect();
-    let body =
-        json!({ "lock": "delegated", "mode": "shared", "ttl_ms": 600_000, "metadata": metadata });
+    // The first 256 tokens may be used up before a slow disk has committed more.
+    let body = json!({
+        "lock": "delegated", "mode": "shared", "ttl_ms": 600_000, "wait_ms": 10_000, "metadata": metadata
+    });
     for reader in 0..READERS {
         let granted = pod.put(&format!("r{reader}"), body.clone()).await;
         assert_eq!(

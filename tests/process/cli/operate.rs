@@ -154,6 +154,9 @@ fn operators_list_get_verify_and_break() {
     assert_eq!(broken.status.code(), Some(0), "{broken:?}");
     // `run` notices it and stops its command.
     assert_eq!(run.wait_in_time().expect("it ends").code(), Some(75));
+    // `run` may end before a lost claim's release is committed. The sidecar's next claim is committed after that release.
+    let next = dev.run_command(&["run", "other", "--", "true"]);
+    assert_eq!(next.status.code(), Some(0), "{next:?}");
     let list = dev.json(&["locks", "list", "--json"]);
     assert_eq!(list["items"], json!([]));
 }

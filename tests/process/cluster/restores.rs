@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
+use sidelock_testkit::cluster::wait::CALL_MAX;
 use tempfile::NamedTempFile;
 
-use super::operator::{fleet, run, single_node, succeed};
+use super::operator::{command, fleet, run, single_node, succeed};
 
 pub fn backup(cluster: &TestCluster) -> NamedTempFile {
     let file = NamedTempFile::new().expect("a valid value");
@@ -163,7 +164,12 @@ async fn a_fleet_whose_clusters_were_all_restored_gets_the_rules_of_both_backups
     restore(&mut eu, &newer, &[]).await;
     assert_ne!(rules(&main).await, expected);
     succeed(&main, 1, &["fleet", "add", &format!("eu={}", eu.http(1))]);
-    succeed(&eu, 1, &["fleet", "add", &format!("main={}", main.http(1))]);
+    // Each of its 1,023 slots opens with a commit of its own, which takes minutes on a slow disk.
+    let add = command(&eu, 1, &["fleet", "add", &format!("main={}", main.http(1))]);
+    let mut add = tokio::process::Command::from(add);
+    let added = tokio::time::timeout(5 * CALL_MAX, add.kill_on_drop(true).output()).await;
+    let added = added.expect("the command ends").expect("the command runs");
+    assert!(added.status.success(), "{added:?}");
     assert_eq!(rules(&main).await, expected);
     assert_eq!(rules(&eu).await, expected);
 }

@@ -150,7 +150,9 @@ async fn few_large_entries_are_trimmed_by_their_size() {
     let mut cluster = start(retention).await;
     let reason = json!({ "reason": "r".repeat(200) });
     until("a purge", async || {
-        post(&cluster, "/v1/locks/a/break", reason.clone()).await
+        // Concurrent requests share a sync.
+        let posts = (0..4).map(|_| post(&cluster, "/v1/locks/a/break", reason.clone()));
+        !futures::future::join_all(posts).await.contains(&false)
             && metric(&cluster, 1, "sidelock_raft_purged_index").await > 30
     })
     .await;

@@ -2,22 +2,19 @@
 
 import contextlib
 
-# `run` puts these on the path.
+# `run` puts this on the path.
 from proxies import PROXIES, Proxy, write_certificates  # type: ignore[import-not-found]
-from relay import Relay
 
 
 class ProxiedSidecar:
-    """`sidecar` is the address of a running one. The proxies reach it through `relay`, which counts their requests."""
+    """`sidecar` is the address of a running one."""
 
     def __init__(self, stack: contextlib.ExitStack, binary: str, directory: str, sidecar: str) -> None:
-        self.relay = Relay(sidecar)
         hosts = {"right": "127.0.0.1", "misnamed": "other.example"}
         folders = {name: write_certificates(binary, f"{directory}/{name}", host) for name, host in hosts.items()}
         self.ca_files = {name: f"{folder}/ca.pem" for name, folder in folders.items()}
-        upstream = self.relay.url.removeprefix("http://")
-        self._proxies = {it.__name__: stack.enter_context(Proxy(it, folders["right"], upstream)) for it in PROXIES}
-        misnamed = stack.enter_context(Proxy(PROXIES[0], folders["misnamed"], upstream))
+        self._proxies = {it.__name__: stack.enter_context(Proxy(it, folders["right"], sidecar)) for it in PROXIES}
+        misnamed = stack.enter_context(Proxy(PROXIES[0], folders["misnamed"], sidecar))
         self.urls = {name: f"https://127.0.0.1:{it.port}" for name, it in (self._proxies | {"misnamed": misnamed}).items()}
 
     def stop_proxies(self) -> None:

@@ -1,4 +1,4 @@
-//! The streams of clients. Each binds many claims to one connection, and reports the end of those claims.
+//! The streams of clients. Each binds many claims to one connection, and reports their outcomes and their ends.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use axum::response::sse::Event;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::responses::claim_events::ClaimBinding;
-use crate::responses::claims::has_ended;
+use crate::responses::claims::{ClaimBody, has_ended};
 use crate::stream_connection::StreamConnection;
+use crate::stream_outcomes::PendingOutcomes;
 use sidelock_config::limits;
+use sidelock_http::event_stream::json_event;
 use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
 use sidelock_sidecar::service::{
     Binding, ClaimError, ClaimView, ClientNumber, Sidecar, Unavailable,
@@ -35,7 +38,8 @@ pub(crate) struct StreamClient {
     sidecar: Arc<dyn Sidecar>,
     connection: StreamConnection,
     binding: Binding,
-    ended: mpsc::Sender<Box<ClaimView>>,
+    events: mpsc::Sender<Event>,
+    outcomes: PendingOutcomes,
     /// `None` once the stream has ended.
     claims: Mutex<Option<HashMap<ClaimId, ClientClaim>>>,
 }
@@ -53,7 +57,7 @@ struct ClientClaim {
 pub(crate) struct OpenStream {
     streams: ClientStreams,
     id: String,
-    ended: mpsc::Receiver<Box<ClaimView>>,
+    events: mpsc::Receiver<Event>,
 }
 
 impl ClientStreams {
@@ -74,18 +78,19 @@ impl ClientStreams {
             let detail = "this client id already has a stream; use a new id for each connection";
             return Err(Problem::new(ProblemCode::ClaimConflict, detail));
         };
-        let (sender, ended) = mpsc::channel(limits::CLIENT_EVENTS_MAX);
+        let (sender, events) = mpsc::channel(limits::CLIENT_EVENTS_MAX);
         entry.insert(Arc::new(StreamClient {
             sidecar,
             connection,
             binding,
-            ended: sender,
+            events: sender,
+            outcomes: PendingOutcomes::default(),
             claims: Mutex::new(Some(HashMap::new())),
         }));
         Ok(OpenStream {
             streams: self.clone(),
             id: id.to_owned(),
-            ended,
+            events,
         })
     }
 
@@ -104,6 +109,24 @@ impl StreamClient {
             Binding::NeedsRenewals(number) => Some(number),
             Binding::KeepsAlive => None,
         }
+    }
+
+    pub(crate) fn outcomes(&self) -> &PendingOutcomes {
+        &self.outcomes
+    }
+
+    /// Waits until the stream has room for the event, or has ended.
+    pub(crate) async fn send(&self, event: Event) {
+        self.events.send(event).await.ok();
+    }
+
+    pub(crate) async fn stream_ended(&self) {
+        self.events.closed().await;
+    }
+
+    /// Whether the stream has ended, and the app may still be there.
+    pub(crate) fn has_broken_stream(&self) -> bool {
+        self.events.is_closed() && !self.connection.is_closed_by_app()
     }
 
     pub(crate) fn has_claim(&self, id: &ClaimId) -> bool {
@@ -151,8 +174,10 @@ impl StreamClient {
         Ok(())
     }
 
-    /// Lets a claim end with its lease. The app may still be stopping its work, so the locks are not free at once.
+    /// Lets a claim end with its lease. The app may still be stopping its work, so the locks are not free at once. A
+    /// claim whose outcome is still to come is cancelled.
     pub(crate) fn abandon(&self, id: &ClaimId) {
+        self.outcomes.cancel(id);
         if let Some(claim) = self
             .claims
             .lock()
@@ -186,10 +211,12 @@ impl StreamClient {
         if self.remove_entry(&id).is_some()
             && let Some(view) = end
         {
-            self.ended
-                .send_timeout(view, limits::CLIENT_EVENT_TIMEOUT)
-                .await
-                .ok();
+            let event = json_event(view.state.as_str(), &ClaimBody::from(&*view));
+            drop(view);
+            let sent = self
+                .events
+                .send_timeout(event, limits::CLIENT_EVENT_TIMEOUT);
+            sent.await.ok();
         }
     }
 
@@ -212,9 +239,8 @@ impl StreamClient {
 }
 
 impl OpenStream {
-    /// The next claim that has ended.
-    pub(crate) async fn next_end(&mut self) -> Option<Box<ClaimView>> {
-        self.ended.recv().await
+    pub(crate) async fn next_event(&mut self) -> Option<Event> {
+        self.events.recv().await
     }
 }
 

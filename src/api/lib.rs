@@ -21,6 +21,7 @@ mod router;
 mod serve;
 mod spans;
 mod stream_connection;
+mod stream_outcomes;
 
 pub use context::Config;
 pub use metrics::collect_metrics;

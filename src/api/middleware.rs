@@ -35,6 +35,16 @@ const UNCHECKED_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 const JSON: &str = "application/json";
 const EVENTS: &str = "text/event-stream";
 
+/// Marks a response whose request goes on, and records its own status when it ends.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DeferredStatus;
+
+/// The panic hook has logged where it happened.
+pub(crate) fn panic_problem() -> Problem {
+    let detail = "this request made the sidecar panic; report it as a bug";
+    Problem::new(ProblemCode::Internal, detail)
+}
+
 /// The middleware of one route.
 #[derive(Clone)]
 pub(super) struct RouteLayer {
@@ -128,11 +138,7 @@ where
             let response = match AssertUnwindSafe(response).catch_unwind().await {
                 Ok(Ok(response)) => response.into_response(),
                 Ok(Err(never)) => match never {},
-                // The panic hook has logged where it happened.
-                Err(_panic) => {
-                    let detail = "this request made the sidecar panic; report it as a bug";
-                    Problem::new(ProblemCode::Internal, detail).into_response()
-                }
+                Err(_panic) => panic_problem().into_response(),
             };
             Ok(layer.complete_response(&info, response))
         })
@@ -220,6 +226,9 @@ impl RouteLayer {
         let headers = response.headers_mut();
         if !headers.contains_key(SIDELOCK_MODE) {
             headers.insert(SIDELOCK_MODE, mode_value(self.state.sidecar.current_mode()));
+        }
+        if response.extensions().get::<DeferredStatus>().is_some() {
+            return response;
         }
         let status = response.status();
         info.trace

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, Method, Uri};
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
 use axum::response::Response;
 use opentelemetry::propagation::Extractor;
 
@@ -104,14 +104,24 @@ impl RequestTrace {
             }
             _ => return,
         };
-        span.set_integer("http.response.status_code", status.as_u16());
-        if status.is_server_error() {
-            span.set_attribute("error.type", status.as_str().to_owned());
-            span.set_error("");
-        } else if has_lost_claims() {
+        set_status(span, status);
+        if has_lost_claims() {
             span.set_attribute("error.type", ProblemCode::ClaimLost.as_str());
             span.set_error(ProblemCode::ClaimLost.as_str());
         }
+    }
+
+    /// For a claim whose response goes to the client's stream.
+    pub(super) fn record_outcome(&self, status: StatusCode) {
+        set_status(&self.span, status);
+    }
+}
+
+fn set_status(span: &SpanHandle, status: StatusCode) {
+    span.set_integer("http.response.status_code", status.as_u16());
+    if status.is_server_error() {
+        span.set_attribute("error.type", status.as_str().to_owned());
+        span.set_error("");
     }
 }
 

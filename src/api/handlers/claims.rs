@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderName, HeaderValue, Method, header};
+use axum::http::{HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::client_streams::StreamClient;
@@ -12,23 +12,27 @@ use crate::context::AppState;
 use crate::openapi_params::ClaimIdPath;
 use crate::requests::action_bodies::{RenewRequestBody, parse_renew};
 use crate::requests::claim_body::{ClaimRequestBody, parse_claim};
-use crate::requests::prefer::{ASYNC_APPLIED, is_candidate, prefers_async, reports_loss};
+use crate::requests::prefer::{
+    ASYNC_APPLIED, is_candidate, outcome_request_id, prefers_async, reports_loss,
+};
 use crate::requests::query::{QueryParams, claim_id, client_id};
 use crate::responses::claim_events::{ClaimBinding, claim_events_response};
 use crate::responses::claims::{ClaimBody, ClaimList, has_ended};
-use crate::responses::mode::{SIDELOCK_MODE, mode_value};
+use crate::responses::decisions::{
+    Decision, SIDELOCK_CLAIM_ID, claim_id_value, claim_response, decision_response,
+};
 use crate::spans::{ClaimSpan, RequestTrace, random_id};
 use crate::stream_connection::StreamConnection;
+use crate::stream_outcomes::OutcomeRequest;
 use sidelock_config::limits;
-use sidelock_http::json::{ACCEPTED, CREATED, NO_CONTENT, OK, json_response};
+use sidelock_http::json::{ACCEPTED, NO_CONTENT, OK, json_response};
 use sidelock_http::long_poll::long_poll;
 use sidelock_http::request::accept::prefers_event_stream;
 use sidelock_http::request::body::{read_body, read_optional_body};
 use sidelock_http::request::query::last_event_id;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_sidecar::service::{
-    Binding, ClaimAnswer, ClaimError, ClaimRequest, ClaimView, ReleaseAnswer, ReleaseMode,
-    Unavailable,
+    Binding, ClaimAnswer, ClaimError, ClaimRequest, ReleaseAnswer, ReleaseMode, Unavailable,
 };
 use sidelock_table::id::ClaimId;
 use sidelock_telemetry::metrics::sidecar_metrics::DecisionOutcome;
@@ -36,9 +40,6 @@ use sidelock_views::problem::Problem;
 
 /// A decision is late if it comes this much after the end of the claim's wait.
 const LATE_AFTER: Duration = Duration::from_secs(1);
-
-const SIDELOCK_TOKEN: HeaderName = HeaderName::from_static("sidelock-token");
-const SIDELOCK_CLAIM_ID: HeaderName = HeaderName::from_static("sidelock-claim-id");
 
 /// Claim locks with your own claim id
 ///
@@ -49,18 +50,22 @@ const SIDELOCK_CLAIM_ID: HeaderName = HeaderName::from_static("sidelock-claim-id
 ///
 /// With `client`, the claim is bound to that stream (`streamClientEvents`), unless it is durable. If a sidecar with a state
 /// directory restarts during the wait, repeat the request within 10 s: the claim has kept its place.
+///
+/// With `client` and `Prefer: stream-outcome=ID`, a claim that has to wait gets 202 without a body, and gives its connection
+/// back. The response follows on the stream, as an event `outcome` with this `ID`. To cancel the wait, list the claim in
+/// `abandon` of `renewClient`, and release it with `unused=true`.
 #[utoipa::path(
     put, path = "/v1/claims/{claim_id}", operation_id = "putClaim", tag = "claims",
     params(
         ClaimIdPath,
         ("client" = inline(Option<String>), Query, description = "The id of an open client stream", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
-        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention"),
+        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention. `stream-outcome=ID`: the response may come on the stream of `client`"),
     ),
     request_body = ClaimRequestBody,
     responses(
         (status = 200, description = "The claim was granted before", body = ClaimBody),
         (status = 201, description = "The claim is granted", body = ClaimBody),
-        (status = 202, description = "The claim waits; only with `queue`", body = ClaimBody),
+        (status = 202, description = "The claim waits; only with `queue`, or without a body with `Prefer: stream-outcome`", body = ClaimBody),
         (status = 404, description = "not-found: `client` has no open stream"),
         (status = 409, description = "lock-held, wait-timeout, lock-delay, deadlock, semaphore-limit or claim-conflict"),
         (status = 410, description = "claim-lost: the claim with this id has ended; use a new id"),
@@ -73,6 +78,7 @@ pub(crate) async fn put_claim(
     let id = claim_id(request.uri())?;
     let params = QueryParams::parse(request.uri(), &["client"])?;
     let trace = RequestTrace::of(&request);
+    let request_id = outcome_request_id(request.headers())?;
     let mut claim = read_claim(request).await?;
     let client = params
         .get("client")
@@ -83,11 +89,39 @@ pub(crate) async fn put_claim(
         .as_ref()
         .and_then(|it| it.renewing_number())
         .filter(|_| !claim.is_durable);
+    let Some(request_id) = request_id else {
+        let answer = decide(state, id, claim, trace, client).await?;
+        return Ok(decision_response(&answer));
+    };
+    let Some(client) = client.filter(|_| !claim.queue) else {
+        let detail =
+            "`Prefer: stream-outcome` needs the parameter `client`, and a claim without `queue`";
+        return Err(Problem::invalid(detail));
+    };
+    let request = OutcomeRequest {
+        state: state.clone(),
+        client: client.clone(),
+        request_id,
+        claim_id: id.clone(),
+        is_durable: claim.is_durable,
+        trace: trace.clone(),
+    };
+    let decision = decide(state, id, claim, trace, Some(client));
+    request.respond(Box::pin(decision)).await
+}
+
+async fn decide(
+    state: Arc<AppState>,
+    id: ClaimId,
+    claim: ClaimRequest,
+    trace: RequestTrace,
+    client: Option<Arc<StreamClient>>,
+) -> Decision {
     let answer = submit_claim(&state, id, claim, &trace).await?;
     if let Some(client) = client {
         bind_to_client(&client, &answer)?;
     }
-    Ok(decision_response(&answer))
+    Ok(answer)
 }
 
 /// Claim locks with a new claim id
@@ -203,32 +237,6 @@ fn classify_decision(decision: &Result<ClaimAnswer, ClaimError>, is_late: bool) 
         Ok(_) => DecisionOutcome::Granted,
         Err(_) => DecisionOutcome::Refused,
     }
-}
-
-fn decision_response(answer: &ClaimAnswer) -> Response {
-    let (status, view) = match answer {
-        ClaimAnswer::Granted(view) => (CREATED, view),
-        ClaimAnswer::AlreadyGranted(view) => (OK, view),
-        ClaimAnswer::Queued(view) => (ACCEPTED, view),
-    };
-    let mut response = claim_response(view);
-    *response.status_mut() = status;
-    response
-}
-
-fn claim_response(view: &ClaimView) -> Response {
-    let mut response = json_response(OK, &ClaimBody::from(view));
-    let headers = response.headers_mut();
-    headers.insert(SIDELOCK_MODE, mode_value(view.mode));
-    if let [token] = view.tokens.as_slice() {
-        headers.insert(SIDELOCK_TOKEN, HeaderValue::from(token.get()));
-    }
-    headers.insert(SIDELOCK_CLAIM_ID, claim_id_value(&view.claim_id));
-    response
-}
-
-fn claim_id_value(id: &ClaimId) -> HeaderValue {
-    HeaderValue::try_from(id.as_str()).expect("claim ids are ASCII")
 }
 
 /// Show a claim

@@ -11,9 +11,8 @@ use serde_json::json;
 use crate::context::AppState;
 use crate::openapi_params::ClientIdPath;
 use crate::requests::action_bodies::{ClientRenewRequestBody, parse_client_renew};
-use crate::requests::prefer::{RENEWALS_APPLIED, prefers_renewals};
+use crate::requests::prefer::{applied_to_stream, prefers_renewals};
 use crate::requests::query::{QueryParams, client_id};
-use crate::responses::claims::ClaimBody;
 use crate::responses::clients::ClientRenewalBody;
 use crate::responses::event_stream::event_stream_response;
 use crate::spans::LostClaims;
@@ -36,11 +35,15 @@ use sidelock_views::problem::Problem;
 ///
 /// The first event is `open`. When a bound claim ends, an event with the name of its state follows: `lost`, `expired`,
 /// `revoked`, `released` or `cancelled`. Its data is a `Claim`. The stream has a comment every 2 s.
+///
+/// An event `outcome` has the response to a `putClaim` with `Prefer: stream-outcome=ID`, in the fields `request_id`, `status`
+/// and `body`. If the stream ends, so do the waits for its outcomes. After a broken connection, repeat those requests within
+/// 2 s: claims that are not durable keep their places for so long.
 #[utoipa::path(
     get, path = "/v1/clients/{client_id}/events", operation_id = "streamClientEvents", tag = "claims",
     params(
         ClientIdPath,
-        ("Prefer" = inline(Option<String>), Header, description = "`require-renewals` (RFC 7240): claims expire unless the client renews them"),
+        ("Prefer" = inline(Option<String>), Header, description = "`require-renewals` (RFC 7240): claims expire unless the client renews them. `stream-outcomes`: `Preference-Applied` repeats it if the sidecar can send outcomes"),
     ),
     responses(
         (status = 200, description = "The events", content_type = "text/event-stream", body = String),
@@ -55,30 +58,26 @@ pub(crate) async fn stream_client_events(
     QueryParams::parse(request.uri(), &[])?;
     let connection = StreamConnection::of(&request);
     let shutdown = connection.shutdown_token();
-    let needs_renewals = prefers_renewals(request.headers());
     let stream = state.clients.open(
         client_id(&id)?,
         state.sidecar.clone(),
         connection,
-        needs_renewals,
+        prefers_renewals(request.headers()),
     )?;
-    let ends = unfold(stream, |mut stream| async move {
-        let view = stream.next_end().await?;
-        let event = json_event(view.state.as_str(), &ClaimBody::from(&*view));
-        Some((event, stream))
+    let reports = unfold(stream, |mut stream| async move {
+        Some((stream.next_event().await?, stream))
     });
-    let events = iter([json_event("open", &json!({ "client_id": id }))]).chain(ends);
+    let events = iter([json_event("open", &json!({ "client_id": id }))]).chain(reports);
     let mut response = event_stream_response(state.sidecar.clone(), events, shutdown);
-    if needs_renewals {
-        response.headers_mut().extend([RENEWALS_APPLIED]);
-    }
+    let applied = applied_to_stream(request.headers());
+    response.headers_mut().extend(applied);
     Ok(response)
 }
 
 /// Get later deadlines for the claims of a client
 ///
 /// A holder must stop when `safe_for_ms` has passed, so ask again after `renew_in_ms`. The sidecar answers alone. The
-/// request also binds claims to a new stream, and unbinds those that the client has given up.
+/// request also binds claims to a new stream, and unbinds or cancels those that the client has given up.
 #[utoipa::path(
     post, path = "/v1/clients/{client_id}/renew", operation_id = "renewClient", tag = "claims",
     params(ClientIdPath),

@@ -46,7 +46,8 @@ pub(crate) struct ClientRenewRequestBody {
     /// The ids of claims that the client holds. Those that are not bound to its stream yet are bound now.
     #[schema(nullable = false, max_items = 1000)]
     claims: Option<Vec<String>>,
-    /// The ids of claims that the client has given up. They are unbound, and end after their lease.
+    /// The ids of claims that the client has given up. They are unbound, and end after their lease. If the outcome of a
+    /// claim is still to come on the stream, its request is cancelled, and gets no outcome.
     #[schema(nullable = false, max_items = 1000)]
     abandon: Option<Vec<String>>,
 }

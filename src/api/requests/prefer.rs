@@ -2,15 +2,20 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 
+use sidelock_table::id::ClaimId;
+use sidelock_views::problem::Problem;
+
 const RESPOND_ASYNC: &str = "respond-async";
 const REQUIRE_RENEWALS: &str = "require-renewals";
+const STREAM_OUTCOMES: &str = "stream-outcomes";
+const STREAM_OUTCOME: &str = "stream-outcome";
 const CANDIDATE: &str = "candidate";
 const LOST: &str = "lost";
 
 /// The header of a response that has not waited.
 pub(crate) const ASYNC_APPLIED: (HeaderName, HeaderValue) = applied(RESPOND_ASYNC);
-/// The header of a stream whose claims need renewals.
-pub(crate) const RENEWALS_APPLIED: (HeaderName, HeaderValue) = applied(REQUIRE_RENEWALS);
+/// The header of a response whose outcome follows on the client's stream.
+pub(crate) const OUTCOME_APPLIED: (HeaderName, HeaderValue) = applied(STREAM_OUTCOME);
 
 const fn applied(preference: &'static str) -> (HeaderName, HeaderValue) {
     (
@@ -29,6 +34,26 @@ pub(crate) fn prefers_renewals(headers: &HeaderMap) -> bool {
     prefers(headers, REQUIRE_RENEWALS)
 }
 
+/// The header with the preferences that a client's stream follows. They are in one line, for clients that read only the first.
+pub(crate) fn applied_to_stream(headers: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
+    match (prefers_renewals(headers), prefers(headers, STREAM_OUTCOMES)) {
+        (true, true) => Some(applied("require-renewals, stream-outcomes")),
+        (true, false) => Some(applied(REQUIRE_RENEWALS)),
+        (false, true) => Some(applied(STREAM_OUTCOMES)),
+        (false, false) => None,
+    }
+}
+
+/// The id under which the response may come on the client's stream.
+pub(crate) fn outcome_request_id(headers: &HeaderMap) -> Result<Option<ClaimId>, Problem> {
+    let id = preference_value(headers, STREAM_OUTCOME).map(ClaimId::parse);
+    id.transpose().map_err(|error| {
+        Problem::invalid(format!(
+            "the request id in `Prefer: {STREAM_OUTCOME}=ID`, without quotation marks, {error}"
+        ))
+    })
+}
+
 /// Whether a claim is for an election. Not a field of the body, because earlier sidecars refuse fields that they do not know.
 pub(crate) fn is_candidate(headers: &HeaderMap) -> bool {
     prefers(headers, CANDIDATE)
@@ -40,13 +65,20 @@ pub(crate) fn reports_loss(headers: &HeaderMap) -> bool {
 }
 
 fn prefers(headers: &HeaderMap, preference: &str) -> bool {
+    preference_value(headers, preference).is_some()
+}
+
+/// Empty if the preference has no value, or a quoted one.
+fn preference_value<'a>(headers: &'a HeaderMap, preference: &str) -> Option<&'a str> {
     let lists = headers.get_all("prefer").into_iter();
     // Every second part between quotation marks is the value of some preference.
     let unquoted = lists.flat_map(|list| list.to_str().unwrap_or("").split('"').step_by(2));
-    let mut names = unquoted
+    unquoted
         .flat_map(|text| text.split(','))
-        .filter_map(|preference| preference.split([';', '=']).next());
-    names.any(|name| name.trim().eq_ignore_ascii_case(preference))
+        .filter_map(|text| text.split(';').next())
+        .map(|text| text.split_once('=').unwrap_or((text, "")))
+        .find(|(name, _)| name.trim().eq_ignore_ascii_case(preference))
+        .map(|(_, value)| value.trim())
 }
 
 #[cfg(test)]

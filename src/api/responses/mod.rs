@@ -5,6 +5,7 @@
 pub(super) mod claim_events;
 pub(super) mod claims;
 pub(super) mod clients;
+pub(super) mod decisions;
 pub(super) mod event_stream;
 pub(super) mod mode;
 pub(super) mod sidecar;

@@ -1,0 +1,86 @@
+//! The response about one claim: as an HTTP response, or as an event on the client's stream.
+
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::response::Response;
+use axum::response::sse::Event;
+use serde::Serialize;
+
+use super::claims::ClaimBody;
+use super::mode::{SIDELOCK_MODE, mode_value};
+use sidelock_http::event_stream::json_event;
+use sidelock_http::json::{ACCEPTED, CREATED, OK, json_response};
+use sidelock_sidecar::service::{ClaimAnswer, ClaimView};
+use sidelock_table::id::ClaimId;
+use sidelock_views::problem::Problem;
+
+const SIDELOCK_TOKEN: HeaderName = HeaderName::from_static("sidelock-token");
+pub(crate) const SIDELOCK_CLAIM_ID: HeaderName = HeaderName::from_static("sidelock-claim-id");
+
+/// The result of a request for a claim.
+pub(crate) type Decision = Result<ClaimAnswer, Problem>;
+
+#[derive(Serialize)]
+struct OutcomeBody<'a, B> {
+    request_id: &'a str,
+    status: u16,
+    body: B,
+}
+
+pub(crate) fn decision_response(answer: &ClaimAnswer) -> Response {
+    let (status, view) = status_and_view(answer);
+    let mut response = claim_response(view);
+    *response.status_mut() = status;
+    response
+}
+
+/// The status and the body of the response to `PUT /v1/claims/{claim_id}`, as an event.
+pub(crate) fn outcome_event(
+    request_id: &str,
+    claim_id: &ClaimId,
+    decision: &Decision,
+    trace_id: &str,
+) -> (StatusCode, Event) {
+    match decision {
+        Ok(answer) => {
+            let (status, view) = status_and_view(answer);
+            outcome(request_id, status, ClaimBody::from(view))
+        }
+        Err(problem) => {
+            let path = format!("/v1/claims/{claim_id}");
+            let body = problem.body(&path, trace_id);
+            outcome(request_id, problem.code().status(), body)
+        }
+    }
+}
+
+fn outcome(request_id: &str, status: StatusCode, body: impl Serialize) -> (StatusCode, Event) {
+    let outcome = OutcomeBody {
+        request_id,
+        status: status.as_u16(),
+        body,
+    };
+    (status, json_event("outcome", &outcome))
+}
+
+fn status_and_view(answer: &ClaimAnswer) -> (StatusCode, &ClaimView) {
+    match answer {
+        ClaimAnswer::Granted(view) => (CREATED, view),
+        ClaimAnswer::AlreadyGranted(view) => (OK, view),
+        ClaimAnswer::Queued(view) => (ACCEPTED, view),
+    }
+}
+
+pub(crate) fn claim_response(view: &ClaimView) -> Response {
+    let mut response = json_response(OK, &ClaimBody::from(view));
+    let headers = response.headers_mut();
+    headers.insert(SIDELOCK_MODE, mode_value(view.mode));
+    if let [token] = view.tokens.as_slice() {
+        headers.insert(SIDELOCK_TOKEN, HeaderValue::from(token.get()));
+    }
+    headers.insert(SIDELOCK_CLAIM_ID, claim_id_value(&view.claim_id));
+    response
+}
+
+pub(crate) fn claim_id_value(id: &ClaimId) -> HeaderValue {
+    HeaderValue::try_from(id.as_str()).expect("claim ids are ASCII")
+}

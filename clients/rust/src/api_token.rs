@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{fmt, fs};
 
-use crate::sidecar::locked;
+use crate::mutex::locked;
 use crate::{open_files, LockError};
 
 /// The last text of each token file, for renewals while the process can open no file.

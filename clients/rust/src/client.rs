@@ -13,9 +13,10 @@ use serde_json::{json, Value};
 use crate::acquire::Acquisition;
 use crate::api_token::ApiToken;
 use crate::hold::Hold;
+use crate::http::{header_line, segment};
 use crate::lock::{accept_renewal, renew_claim};
 use crate::session::Session;
-use crate::sidecar::{header_line, segment, Sidecar};
+use crate::sidecar::Sidecar;
 use crate::{block, test_servers, Election, Lock, LockError, LockState, Request};
 
 /// Takes locks from one sidecar. It is cheap to make: clients with the same address share their connections.

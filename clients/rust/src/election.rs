@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use crate::events::Events;
 use crate::hold::Hold;
+use crate::http::segment;
+use crate::mutex::locked;
 use crate::race::race;
 use crate::real_time::sleep;
 use crate::session::Session;
-use crate::sidecar::{in_time, locked, segment};
+use crate::sidecar::in_time;
 use crate::{Client, Holder, Lock, LockError, Request, FOREVER};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);

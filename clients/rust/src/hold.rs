@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tokio::sync::watch;
 
+use crate::mutex::locked;
 use crate::real_time::timeout;
-use crate::sidecar::locked;
 use crate::LockError;
 
 /// How long a release waits for a block. Without a limit, a task that releases in place of polling the block would hang.

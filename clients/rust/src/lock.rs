@@ -9,9 +9,10 @@ use serde_json::{json, Value};
 use tokio::runtime::Handle;
 
 use crate::hold::{is_old, Hold};
+use crate::http::segment;
 use crate::request::millis;
 use crate::session::Session;
-use crate::sidecar::{segment, Sidecar};
+use crate::sidecar::Sidecar;
 use crate::task::TaskId;
 use crate::{block, LockError};
 

@@ -16,11 +16,14 @@ use tokio::time::timeout_at;
 use crate::error::end_reason;
 use crate::events::Events;
 use crate::hold::Hold;
+use crate::http::segment;
 use crate::keeper_thread::KeeperThread;
+use crate::mutex::locked;
+use crate::pool::Pool;
 use crate::race::race;
 use crate::real_time::{sleep, timeout};
 use crate::retired::RetiredStream;
-use crate::sidecar::{locked, segment, Pool, Sidecar, ANSWER_MAX, RETRY};
+use crate::sidecar::{Sidecar, ANSWER_MAX, RETRY};
 use crate::LockError;
 
 /// Apps make a `Client` for each lock, so sessions are shared.

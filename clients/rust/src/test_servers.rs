@@ -8,7 +8,8 @@ use std::sync::{Mutex, OnceLock};
 use tokio::runtime::{self, Handle};
 use tokio::sync::watch;
 
-use crate::sidecar::{locked, Sidecar};
+use crate::mutex::locked;
+use crate::sidecar::Sidecar;
 use crate::LockError;
 
 /// Set by the first test server. From then on, no client falls back to the developer's own sidecar.

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use crate::connection::Connection;
-use crate::sidecar::locked;
+use crate::mutex::locked;
 use crate::{open_files, LockError};
 
 /// By CA file; `None` stands for the system's roots.

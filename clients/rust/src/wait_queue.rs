@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use crate::mutex::locked;
 use crate::real_time::timeout;
-use crate::sidecar::locked;
 use crate::warning::RareWarning;
 use crate::{open_files, LockError};
 

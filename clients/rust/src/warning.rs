@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::sidecar::locked;
+use crate::mutex::locked;
 
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::dev_server::{open, DevServer};
+use crate::http::segment;
 use crate::real_time::sleep;
 use crate::session::Session;
-use crate::sidecar::{segment, Sidecar, RETRY};
+use crate::sidecar::{Sidecar, RETRY};
 use crate::{block, test_servers, Client, Lock, Request};
 
 const HOLD_TTL: Duration = Duration::from_secs(24 * 3600);

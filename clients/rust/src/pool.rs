@@ -1,0 +1,115 @@
+//! Requests on kept connections.
+
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::task::{Context, Waker};
+
+use serde_json::Value;
+use tokio::io::AsyncBufRead;
+use tokio::runtime::{self, Handle};
+
+use crate::connection::Connection;
+use crate::http::Head;
+use crate::mutex::locked;
+use crate::sidecar::{in_time, Sidecar};
+use crate::LockError;
+
+const IDLE_CONNECTIONS_MAX: usize = 32;
+
+/// The kept connections to a sidecar.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    pub(crate) sidecar: Sidecar,
+    /// A socket works only while its runtime runs, so other runtimes connect anew.
+    runtime: runtime::Id,
+    idle: Mutex<Vec<Connection>>,
+}
+
+impl Pool {
+    pub(crate) fn new(sidecar: Sidecar, runtime: &Handle) -> Self {
+        Self { sidecar, runtime: runtime.id(), idle: Mutex::default() }
+    }
+
+    pub(crate) fn is_of_this_runtime(&self) -> bool {
+        Handle::current().id() == self.runtime
+    }
+
+    pub(crate) async fn connection(&self) -> Result<Connection, LockError> {
+        match self.take_idle() {
+            Some(connection) => Ok(connection),
+            None => in_time(self.sidecar.connect()).await,
+        }
+    }
+
+    pub(crate) fn close_idle(&self) {
+        locked(&self.idle).clear();
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        while self.is_of_this_runtime() {
+            let mut connection = locked(&self.idle).pop()?;
+            // An idle connection is readable only if it was closed.
+            if Pin::new(&mut connection).poll_fill_buf(&mut Context::from_waker(Waker::noop())).is_pending() {
+                return Some(connection);
+            }
+        }
+        None
+    }
+
+    /// Sends a request that can be repeated and that the sidecar answers at once. `target` is the method and the path.
+    pub(crate) async fn request(&self, target: &str, body: Option<&Value>) -> Result<Value, LockError> {
+        self.request_with_headers(target, "", body).await
+    }
+
+    /// As [`Self::request`]. Each of the headers ends with CRLF.
+    pub(crate) async fn request_with_headers(
+        &self,
+        target: &str,
+        headers: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, LockError> {
+        in_time(async {
+            if let Some(kept) = self.take_idle() {
+                match self.send(kept, target, headers, body).await {
+                    Err(error) if error.is_unreachable() => {}
+                    answer => return answer,
+                }
+            }
+            self.send(self.sidecar.connect().await?, target, headers, body).await
+        })
+        .await
+    }
+
+    /// Sends a request once. Dropping the future closes the connection.
+    pub(crate) async fn send(
+        &self,
+        mut connection: Connection,
+        target: &str,
+        headers: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, LockError> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let request = format!(
+            "{target} HTTP/1.1\r\n{}{headers}Accept: application/json\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            self.sidecar.headers()?,
+            body.len(),
+        );
+        let head = Head::exchange(&mut connection, &request).await?;
+        let body = head.read_body(&mut connection).await?;
+        let answer = match head.is_success() {
+            true if body.is_empty() => Ok(Value::Null),
+            true => serde_json::from_slice(&body).map_err(LockError::unreachable),
+            false => Err(LockError::of(&head.status, &body)),
+        };
+        // A full sidecar would refuse every further claim on a connection on which it has refused one.
+        let is_refused = answer.as_ref().is_err_and(|error| error.code == "overloaded");
+        if head.is_kept && !is_refused && self.is_of_this_runtime() {
+            let mut idle = locked(&self.idle);
+            if idle.len() < IDLE_CONNECTIONS_MAX {
+                idle.push(connection);
+            }
+        }
+        answer
+    }
+}

@@ -128,7 +128,7 @@ impl Client {
     /// Runs `work` under a lock, and releases the lock unless it is durable. If the lock is lost, the future of `work` is
     /// dropped, and the result is the loss. If nested blocks of several tasks wait for each other, one gets the error `deadlock`.
     ///
-    /// Work that ends before the [`Lock::deadline`] succeeds, and a release that fails is logged to stderr. So a retryable error
+    /// Work that ends before the [`Lock::deadline`] succeeds, and a release that fails is only logged. So a retryable error
     /// means that the work has not begun. For errors in the work's own output, see [`LockError::after_work`].
     ///
     /// If another task releases the lock, the future is polled once more, so that work which awaits [`Lock::lost`] can return.

@@ -13,9 +13,12 @@ use crate::race::race;
 use crate::real_time::sleep;
 use crate::session::Session;
 use crate::sidecar::in_time;
+use crate::warning::RareWarning;
 use crate::{Client, Holder, Lock, LockError, Request, FOREVER};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
+
+static BROKEN_OBSERVER: RareWarning = RareWarning::new();
 
 /// One candidate or observer of an election; see [`Client::election`].
 #[derive(Debug)]
@@ -149,6 +152,8 @@ impl Observer {
             };
             let Some(lock) = events.next().await else {
                 self.events = None;
+                let url = &self.client.sidecar()?.url;
+                BROKEN_OBSERVER.warn(format_args!("an observer's connection to {url} broke; reconnecting"));
                 sleep(RECONNECT_PAUSE).await;
                 continue;
             };

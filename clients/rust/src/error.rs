@@ -107,10 +107,10 @@ impl LockError {
         Self::new("sidecar-unreachable", why, true)
     }
 
-    /// A response that no sidecar sends. `status` is its first line.
-    fn of_other_server(status: &str) -> Self {
-        let retryable = status.split(' ').nth(1).is_some_and(|code| code.starts_with('5'));
-        Self { retryable, ..Self::unreachable(format!("{status} without a problem: is this a sidecar?")) }
+    /// A response that no sidecar sends.
+    fn of_other_server(status_line: &str) -> Self {
+        let retryable = is_proxy_outage(status_line);
+        Self { retryable, ..Self::unreachable(format!("{status_line} without a problem: is this a sidecar?")) }
     }
 
     /// A loss, for mocks of a client.
@@ -145,24 +145,30 @@ impl LockError {
         ["lock-held", "lock-delay", "wait-timeout"].contains(&&*self.code)
     }
 
-    pub(crate) fn of(status: &str, body: &[u8]) -> Self {
+    pub(crate) fn of(status_line: &str, body: &[u8]) -> Self {
         let problem: Value = serde_json::from_slice(body).unwrap_or_default();
+        // The JSON of a proxy may have a `code` too.
+        let is_from_proxy = is_proxy_outage(status_line) && !problem["retryable"].is_boolean();
+        Self::of_problem(&problem).filter(|_| !is_from_proxy).unwrap_or_else(|| Self::of_other_server(status_line))
+    }
+
+    pub(crate) fn of_problem(problem: &Value) -> Option<Self> {
         let text = |name: &str| problem[name].as_str().unwrap_or_default();
         let error = match text("code") {
-            "" => return Self::of_other_server(status),
+            "" => return None,
             "not-found" => Self::lost("not-found"),
-            "claim-lost" => Self::lost(reason(&problem)),
+            "claim-lost" => Self::lost(reason(problem)),
             code => Self {
                 retry_after: problem["retry_after_ms"].as_u64().map(Duration::from_millis),
                 ..Self::new(code, text("detail"), problem["retryable"] == true)
             },
         };
         let holder = problem.get("holder").filter(|holder| holder.is_object());
-        Self {
+        Some(Self {
             trace_id: problem["trace_id"].as_str().map(Box::from),
             holder: holder.map(|holder| Box::new(ClaimSummary::of(holder))),
             ..error
-        }
+        })
     }
 }
 
@@ -179,6 +185,10 @@ impl From<io::Error> for LockError {
     fn from(error: io::Error) -> Self {
         Self::unreachable(error)
     }
+}
+
+fn is_proxy_outage(status_line: &str) -> bool {
+    status_line.split(' ').nth(1).is_some_and(|status| status == "429" || status.starts_with('5'))
 }
 
 fn reason(claim: &Value) -> &str {

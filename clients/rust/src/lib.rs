@@ -11,6 +11,7 @@ mod error;
 mod events;
 mod hold;
 mod http;
+mod keep_alive;
 mod keeper_thread;
 mod lock;
 mod lock_state;

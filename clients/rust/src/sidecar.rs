@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::events::Events;
 use crate::http::{header_line, Head};
 use crate::real_time::timeout;
-use crate::{open_files, LockError};
+use crate::{keep_alive, open_files, LockError};
 
 /// Until an answer begins; the sidecar holds none back for longer than 3 s.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -41,9 +41,9 @@ impl Sidecar {
         }
     }
 
-    /// The host and port, if the address begins with this scheme.
+    /// The host and port, if the address has this scheme and no path.
     fn authority(&self, scheme: &str) -> Option<&str> {
-        Some(self.url.strip_prefix(scheme)?.trim_end_matches('/'))
+        Some(self.url.strip_prefix(scheme)?.trim_end_matches('/')).filter(|rest| !rest.contains('/'))
     }
 
     pub(crate) fn headers(&self) -> Result<String, LockError> {
@@ -65,7 +65,7 @@ impl Sidecar {
             return Ok(Connection::new(Box::new(self.connect_tcp(authority).await?)));
         }
         let Some((host, port)) = self.authority("https://").and_then(https_host_and_port) else {
-            let forms = "http://HOST:PORT, https://HOST[:PORT] or unix:PATH";
+            let forms = "http://HOST:PORT or https://HOST[:PORT] without a path, or unix:PATH";
             let detail = format!("the sidecar's address must be {forms}, not {:?}", self.url);
             return Err(LockError::new("invalid-request", detail, false));
         };
@@ -76,6 +76,7 @@ impl Sidecar {
     async fn connect_tcp(&self, address: impl ToSocketAddrs) -> Result<TcpStream, LockError> {
         let socket = TcpStream::connect(address).await.map_err(|error| self.not_connected(&error))?;
         socket.set_nodelay(true)?;
+        keep_alive::enable(&socket).ok(); // a sandbox may lack the options, and locks are safe without them
         Ok(socket)
     }
 

@@ -1,4 +1,4 @@
-//! Writes to stderr what no caller could be given as an error.
+//! Logs what no caller could be given as an error.
 
 use std::fmt::Arguments;
 use std::io::{self, Write};
@@ -10,8 +10,17 @@ use crate::mutex::locked;
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 pub(crate) fn warn(text: Arguments<'_>) {
-    // `eprintln!` panics if stderr is closed.
-    writeln!(io::stderr(), "sidelock: {text}").ok();
+    if has_logger() {
+        log::warn!(target: "sidelock_client", "{text}");
+    } else {
+        // `eprintln!` panics if stderr is closed.
+        writeln!(io::stderr(), "sidelock: {text}").ok();
+    }
+}
+
+/// `log` has no such query. Its default logger has no fields, which tells it from one that the app has set to `off`.
+fn has_logger() -> bool {
+    log::max_level() != log::LevelFilter::Off || size_of_val(log::logger()) > 0
 }
 
 /// A warning that is written at most once a minute.

@@ -49,7 +49,7 @@ class Cleanup:
 
     async def _try(self, io: IO, path: str, headers: str, timeout: float) -> bool:
         try:
-            await self._pool.request(io, "DELETE", path, timeout=timeout, headers=headers)
+            await self._pool.delete(io, path, headers, timeout)
         except LockError as error:
             return not error.retryable
         return True

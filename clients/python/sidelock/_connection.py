@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 
 BUFFER_BYTES_MAX = 16 << 20  # a lock with its longest lists of holders and waiters is far below
+# A peer whose machine is gone shows after 25 s. macOS has another name for the first option.
+KEEP_ALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 _LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)")
+_APPLIED = re.compile(rb"\r\npreference-applied:([^\r]*)")
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding: *chunked")
 
 
@@ -26,7 +29,7 @@ class Connection:
     """The methods raise OSError, or ValueError if the peer is not a sidecar."""
 
     def __init__(self, connected: socket.socket) -> None:
-        self._socket, self._buffer = connected, b""
+        self._socket, self._buffer, self._head = connected, b"", b""
         self._length: int | None = None
         self._chunks: _Chunks | None = None
         self._tls: Tls | None = None
@@ -45,7 +48,7 @@ class Connection:
         """Sends a request, reads the head of the answer, and returns its status."""
         self._chunks = None
         await io.send(self._socket, self._tls.encrypt(request) if self._tls else request, timeout)
-        head = (await self._until(io, b"\r\n\r\n", timeout)).lower()
+        head = self._head = (await self._until(io, b"\r\n\r\n", timeout)).lower()
         status, length = int(head[9:12]), _LENGTH.search(head)
         self._length = int(length[1]) if length else 0 if status == 204 else None
         if self._length is None and _CHUNKED.search(head):
@@ -53,6 +56,10 @@ class Connection:
             self._buffer = self._chunks.decode(self._buffer)
         self.reusable = self._length is not None and b"\r\nconnection: close" not in head
         return status
+
+    def has_applied(self, preference: bytes) -> bool:
+        """Whether the last response lists it in `Preference-Applied`."""
+        return any(preference in line for line in _APPLIED.findall(self._head))
 
     async def body(self, io: IO) -> bytes:
         while self._length is None or len(self._buffer) < self._length:
@@ -157,7 +164,15 @@ def _connect_to(family: int, address: str | tuple[Any, ...]) -> Connection:
         made.connect(address)
         if not isinstance(address, str):
             made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            _keep_alive(made)
         return Connection(made)
     except BaseException:
         made.close()
         raise
+
+
+def _keep_alive(connected: socket.socket) -> None:
+    connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in KEEP_ALIVE.items():
+        with contextlib.suppress(AttributeError, OSError):  # not every system has each option
+            connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -3,8 +3,11 @@
 import dataclasses
 import errno
 import json
+import re
 import traceback
 from typing import Any
+
+_FIELDS_START = '{"sidelock": ['
 
 
 @dataclasses.dataclass(frozen=True)
@@ -52,12 +55,14 @@ class LockError(Exception):
     def __init__(
         self, code: str, detail: str = "", retryable: bool = False, problem: dict[str, Any] | None = None
     ) -> None:
+        if isinstance(detail, str) and detail.startswith(_FIELDS_START):  # from `args`
+            detail, retryable, problem = json.loads(detail)["sidelock"]
         self.detail, self.retryable, self.problem = detail, retryable, problem or {}
         self.retry_after_ms = self.problem.get("retry_after_ms")
         self.trace_id, self.holder = self.problem.get("trace_id"), _summary(self.problem.get("holder"))
         # Apps read the message from `args[0]`, and Celery rebuilds an error from its `args`. So `code` can be a whole message.
         self.code = code.removesuffix(f" (trace {self.trace_id})").removesuffix(f": {detail}")
-        super().__init__(LockError.__str__(self), detail, retryable, self.problem)
+        super().__init__(LockError.__str__(self), _fields_as_text(self))
 
     def __str__(self) -> str:
         message = f"{self.code}: {self.detail}" if self.detail else self.code
@@ -68,6 +73,11 @@ class LockError(Exception):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _unpickle, (type(self), *self.args), self.__dict__
+
+
+def _fields_as_text(error: LockError) -> str:
+    """Apps join `args` as text, so the fields that Celery must keep are one string."""
+    return json.dumps({"sidelock": [error.detail, error.retryable, error.problem]}, default=str, skipkeys=True)
 
 
 def _unpickle(kind: type[LockError], *args: object) -> LockError:
@@ -82,9 +92,10 @@ class LockLost(LockError):
     `forked` (only the parent process holds the lock), `released` or `resigned`."""
 
     def __init__(self, reason: str, trace_id: str | None = None) -> None:
-        reason = reason.removeprefix("claim-lost: ").removesuffix(f" (trace {trace_id})")  # if it comes from `args`
+        if from_args := re.fullmatch(r"claim-lost: (.*?)(?: \(trace (\w+)\))?", reason, re.DOTALL):
+            reason, trace_id = from_args[1], trace_id or from_args[2]
         super().__init__("claim-lost", reason, problem={"trace_id": trace_id} if trace_id else None)
-        self.reason, self.args = reason, (self.args[0], trace_id)
+        self.reason, self.args = reason, self.args[:1]
 
 
 class NoAnswer(LockError):
@@ -103,7 +114,7 @@ def forbid_retry(error: BaseException | None) -> None:
         pending += [error.__cause__, *(error.exceptions if isinstance(error, BaseExceptionGroup) else ())]
         if isinstance(error, LockError) and error.retryable:
             error.retryable, error.problem = False, error.problem | {"retryable": False}
-            error.args = (error.args[0], error.detail, False, error.problem)
+            error.args = (error.args[0], _fields_as_text(error))
 
 
 def is_early_loss(error: LockError) -> bool:
@@ -143,12 +154,17 @@ def is_from_app(error: Exception) -> bool:
 
 def error_of(status: int, body: bytes) -> LockError:
     try:
-        problem = json.loads(body)
-        code = problem["code"]
-    except (ValueError, KeyError, TypeError):
-        code = None
-    if not isinstance(code, str) or (status >= 502 and "retryable" not in problem):  # the JSON of a proxy may have a code, too
-        return LockError("sidecar-unreachable", f"status {status} without a problem: is this a sidecar?", status >= 500)
+        return error_of_problem(status, json.loads(body))
+    except ValueError:
+        return error_of_problem(status, None)
+
+
+def error_of_problem(status: int, problem: object) -> LockError:
+    is_outage = status >= 500 or status == 429
+    problem = problem if isinstance(problem, dict) else {}
+    code = problem.get("code")
+    if not isinstance(code, str) or (is_outage and status != 500 and "retryable" not in problem):  # a proxy's JSON may have a code, too
+        return LockError("sidecar-unreachable", f"status {status} without a problem: is this a sidecar?", is_outage)
     if code in ("claim-lost", "not-found"):
         return LockLost(problem.get("reason", problem.get("state", code)), problem.get("trace_id"))
     return LockError(code, problem.get("detail", ""), problem.get("retryable", False), problem)

@@ -7,6 +7,7 @@ completes them in the calling thread, without an event loop.
 import asyncio
 import concurrent.futures
 import contextlib
+import math
 import socket
 import threading
 import time
@@ -22,6 +23,8 @@ READ_BYTES = 16384
 
 
 class IO(Protocol):
+    blocks: bool
+
     async def send(self, to: socket.socket, data: bytes, timeout: float | None) -> None: ...
 
     async def receive(self, source: socket.socket, timeout: float | None) -> bytes: ...
@@ -39,6 +42,8 @@ def _set_timeout(of: socket.socket, timeout: float | None) -> None:
 
 
 class _Blocking:
+    blocks = True
+
     async def send(self, to: socket.socket, data: bytes, timeout: float | None) -> None:
         _set_timeout(to, timeout)
         to.sendall(data)
@@ -57,12 +62,14 @@ class _Blocking:
         # Not `concurrent.futures.wait`: a signal handler that sets the latch could find its mutex taken by this thread.
         unset = threading.Lock()
         unset.acquire()
-        latch.future().add_done_callback(lambda _: unset.release())
-        unset.acquire(timeout=-1 if timeout is None else max(timeout, 0))
+        latch.when_set(unset.release)
+        unset.acquire(timeout=-1 if timeout is None or timeout > threading.TIMEOUT_MAX else max(timeout, 0))
 
 
 class _Asyncio:
     """Uses bare sockets, because a transport could not outlive its event loop in the pool."""
+
+    blocks = False
 
     async def send(self, to: socket.socket, data: bytes, timeout: float | None) -> None:
         _set_timeout(to, 0)
@@ -95,18 +102,32 @@ class _Asyncio:
         return await asyncio.wrap_future(result) if spawn("connect", work) else blocking()
 
     async def wait(self, latch: Latch, timeout: float | None = None) -> None:
-        waiter = asyncio.wrap_future(latch.future())
+        loop = asyncio.get_running_loop()
+        waiter: asyncio.Future[None] = loop.create_future()
+
+        def finish() -> None:
+            if not waiter.done():
+                waiter.set_result(None)
+
+        def wake() -> None:
+            if not waiter.done():
+                with contextlib.suppress(RuntimeError):  # the loop is closed
+                    loop.call_soon_threadsafe(finish)
+
+        timer = None if timeout is None or timeout == math.inf else loop.call_later(timeout, finish)
         try:
-            await asyncio.wait([waiter], timeout=timeout)
+            latch.when_set(wake)
+            await waiter
         finally:
-            waiter.cancel()
+            if timer:
+                timer.cancel()
 
 
 class Interruptible:
     """An `IO` whose requests another thread, a task or a signal handler can end."""
 
     def __init__(self, io: IO) -> None:
-        self._io = io
+        self._io, self.blocks = io, io.blocks
         self._error: Exception | None = None
         self._reading: socket.socket | None = None
         self._sleeping: Latch | None = None
@@ -138,19 +159,19 @@ class Interruptible:
         self.check()  # a socket that was shut down must not return to the pool
         return data
 
-    async def sleep(self, seconds: float, until: Latch | None = None) -> None:
-        """An interruption sets `until`, too."""
-        self._sleeping = until or Latch()
-        self.check()
-        await self._io.wait(self._sleeping, seconds)
-        self.check()
+    async def sleep(self, seconds: float) -> None:
+        await self.wait(Latch(), seconds)
 
     async def call(self, blocking: Callable[[], T]) -> T:
         self.check()
         return await self._io.call(blocking)
 
     async def wait(self, latch: Latch, timeout: float | None = None) -> None:
+        """An interruption sets `latch`, too."""
+        self._sleeping = latch
+        self.check()
         await self._io.wait(latch, timeout)
+        self.check()
 
 
 BLOCKING: IO = _Blocking()

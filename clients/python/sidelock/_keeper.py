@@ -3,13 +3,12 @@
 import contextlib
 import math
 import threading
-import time
 
 from ._claim import Claim
 from ._clock import monotonic
 from ._connection import Json
 from ._durations import RETRY
-from ._errors import LockError, LockLost, end_reason
+from ._errors import LockError, LockLost
 from ._gevent import NativeAlarm
 from ._idle import IdleWatch
 from ._io import BLOCKING, run
@@ -25,7 +24,7 @@ class Keeper:
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
         self.idle = IdleWatch(self._close)
-        self.streams = Streams(pool, self.idle, self._ended, self.rebind)
+        self.streams = Streams(pool, self.idle, self._ended, self.rebind, self.retire)
         self._mutex = threading.RLock()  # reentrant, because a signal handler may release a lock
         self._bound: dict[str, Claim] = {}
         self._timed: set[Claim] = set()
@@ -69,19 +68,14 @@ class Keeper:
 
     def abandon(self, claim: Claim) -> None:
         """Lets a claim end with its lease. Until then, its work has time to stop."""
+        if not claim.durable:
+            self.idle.keep_for(claim.lease)
+            self.cancel_wait(claim)
 
-        def close_later() -> None:
-            time.sleep(claim.lease)
-            self.streams.close(claim.id)
-
-        if claim.durable:
-            return
-        self.idle.keep_for(claim.lease)
-        if self.streams.is_open(claim.id):
-            spawn("abandon", close_later)
-        else:
-            self._abandoned.append(claim.id)
-            self._renewals.set(0)
+    def cancel_wait(self, claim: Claim) -> None:
+        """Ends a request whose outcome is still to come on the stream, and unbinds a grant."""
+        self._abandoned.append(claim.id)
+        self._renewals.set(0)
 
     def lose(self, claim: Claim, reason: str, trace_id: str | None = None) -> None:
         with self._mutex:
@@ -92,8 +86,7 @@ class Keeper:
         for listener in claim.listeners.copy():
             listener._notify(lost)
         claim.loss_announced.set()
-        # `not-found` can come from a new sidecar, while the old one still has the claim and its stream.
-        if reason == "deadline-passed" or (reason == "not-found" and self.streams.is_open(claim.id)):
+        if reason == "deadline-passed":
             self.abandon(claim)
         self.idle.unpin(claim.id)
 
@@ -116,13 +109,13 @@ class Keeper:
     def retire(self, client_id: str) -> None:
         """Replaces a stream whose id a sidecar does not know. The address may lead to a new sidecar, while the old one has the stream."""
         with self._mutex:  # else a claim could be lost and forgotten in between
-            if not (connection := self.streams.detach(client_id)):
+            if not (stream := self.streams.detach(client_id)):
                 return
-            self._retired.add(client_id, connection, self._bound.copy().values())
+            self._retired.add(stream, self._bound.copy().values())
         self.rebind()
 
     def _close(self) -> None:
-        self.streams.close_all()
+        self.streams.close()
         self._pool.close_idle()
         self._renewals.hurry()
         self._deadlines.hurry()
@@ -170,11 +163,7 @@ class Keeper:
             self._abandoned.clear()  # nothing keeps them alive
         if not claims and not self._abandoned:
             return
-        client_id = run(self.streams.client_id(BLOCKING))
-        if client_id is None:
-            for claim in claims:
-                self._renew_alone(claim)
-            return
+        client_id = run(self.streams.current(BLOCKING)).client_id
         for start in range(0, len(claims), BATCH_MAX):
             self._send(client_id, "claims", [claim.id for claim in claims[start : start + BATCH_MAX] if claim.id in self._bound])
         while batch := self._abandoned[:BATCH_MAX]:
@@ -197,20 +186,3 @@ class Keeper:
             if claim := self._bound.get(claim_id):
                 claim.extend(asked, safe_for_ms)
         return answer
-
-    def _renew_alone(self, claim: Claim) -> None:
-        """At a sidecar of an earlier release."""
-        try:
-            if not self.streams.is_open(claim.id):
-                # No timeout: once the sidecar has read the request, it takes a closed connection for our death.
-                run(self.streams.open_for_claim(BLOCKING, claim.id, None))
-                if claim.id not in self._bound:
-                    self.abandon(claim)
-            asked = monotonic()
-            answer = run(self._pool.request(BLOCKING, "GET", f"/v1/claims/{claim.id}", reserved=True))
-            if reason := end_reason(answer):
-                raise LockLost(reason)
-            claim.extend(asked, answer.get("safe_for_ms", 0))
-        except LockLost as lost:
-            if not self._pool.inherited:
-                self.lose(claim, lost.reason, lost.trace_id)

@@ -1,6 +1,6 @@
 """An event for which threads and event loops can wait."""
 
-import concurrent.futures
+from collections.abc import Callable
 
 
 class Latch:
@@ -8,22 +8,19 @@ class Latch:
 
     def __init__(self) -> None:
         self.is_set = False
-        self._waiters: list[concurrent.futures.Future[None]] = []
+        self._waiters: list[Callable[[], object]] = []
 
     def set(self) -> None:
         self.is_set = True
         while self._waiters:
             try:
-                waiter = self._waiters.pop()
+                wake = self._waiters.pop()
             except IndexError:  # another thread was faster
                 return
-            if waiter.set_running_or_notify_cancel():
-                waiter.set_result(None)
+            wake()
 
-    def future(self) -> concurrent.futures.Future[None]:
-        """A future for one waiter, which may cancel it."""
-        waiter: concurrent.futures.Future[None] = concurrent.futures.Future()
-        self._waiters.append(waiter)
+    def when_set(self, wake: Callable[[], object]) -> None:
+        """Calls `wake` once, in any thread."""
+        self._waiters.append(wake)
         if self.is_set:
             self.set()
-        return waiter

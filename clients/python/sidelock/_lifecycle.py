@@ -9,7 +9,6 @@ from typing import Literal, NamedTuple, Self
 
 from ._acquisition import Acquisition
 from ._address import dev_server_uses, test_servers
-from ._admission import Ticket
 from ._caller import Actor, app_frame, current_actor, holder_info, in_signal_handler, trace_headers
 from ._claim import Claim
 from ._clock import monotonic
@@ -25,7 +24,7 @@ from ._owners import Block, with_statement
 from ._reentry import Entry
 from ._sidecar import Sidecar, claim_path
 from ._wait import Wait
-from ._work import Work, gave_up_waiting, is_nested
+from ._work import Work, gave_up_waiting
 
 TAKEN = ("lock-held", "lock-delay", "wait-timeout")
 PREFER_LOST = "Prefer: lost\r\n"  # the sidecar may not know of the loss, and would count a release
@@ -220,7 +219,7 @@ class BaseLock:
             body["implicit_owner"] = f"stack.{self._block.owner}"
         if self._request.holder_info:
             body.setdefault("app", holder_info(actor))
-        self._acquisition = Acquisition(self._link, io, body, trace_headers(), self._request.candidate, is_nested(self._work))
+        self._acquisition = Acquisition(self._link, io, body, trace_headers(), self._request.candidate)
         await self._acquisition.run()
         self._acquisition.claim.async_release = self._request.async_release
         return self._acquisition.claim
@@ -375,28 +374,23 @@ class BaseLock:
 
     async def _delete(self) -> None:
         claim, link, path = self._claim, self._link, claim_path(self._claim.id)
-        ticket = Ticket(is_urgent=True)  # else waiters would move up, and take the files that many releases need
         try:
             self._state, claim.released = "releasing", True
             link.keeper.forget(claim)
-            link.admission.enter(ticket)
             if claim.lost:
                 await link.cleanup.delete(self._io, path, PREFER_LOST)
             else:
                 # Keeps the event off the stream, unless the id came from outside: then another lock object may need it.
                 query = "" if claim.durable else link.keeper.streams.client_query()
                 headers = "Prefer: respond-async\r\n" if claim.async_release else ""
-                await link.pool.insist(self._io, "DELETE", path + query, headers)
+                await link.pool.insist_on_delete(self._io, path + query, headers)
             self._state = "over"
         except LockLost:
             self._state = "over"
             raise
         finally:
-            link.admission.leave(ticket)
             self._end_block(released=self._state == "over" and not claim.lost)
-            if self._state == "over" and not claim.durable:
-                link.keeper.streams.close(claim.id)
-            elif not claim.durable:  # the caller can repeat the release, but the end of a block does not
+            if self._state != "over" and not claim.durable:  # the caller can repeat the release, but the end of a block does not
                 link.cleanup.delete_later(path, PREFER_LOST if claim.lost else "")
                 link.keeper.abandon(claim)
             link.keeper.idle.unpin(claim.id)

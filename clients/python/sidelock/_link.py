@@ -3,7 +3,6 @@
 import atexit
 import os
 
-from ._admission import admission_of_process
 from ._cleanup import Cleanup
 from ._keeper import Keeper
 from ._pool import Pool
@@ -16,7 +15,6 @@ class Link:
     def __init__(self, sidecar: Sidecar) -> None:
         warn_if_disabled()
         self.url = sidecar.url.rstrip("/")
-        self.admission = admission_of_process()
         self.pool = Pool(sidecar)
         self.keeper = Keeper(self.pool)
         self.cleanup = Cleanup(self.pool)

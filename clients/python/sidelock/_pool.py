@@ -10,8 +10,9 @@ from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, error_of, is_from_app, is_out_of_files, no_answer, no_stream
 from ._io import IO
 from ._sidecar import Sidecar
+from ._turns import Turns
 
-IDLE_MAX = 64  # connections. `Admission` limits the busy ones.
+IDLE_MAX = 64  # connections, unless requests wait for their turn
 
 
 class Pool:
@@ -19,6 +20,7 @@ class Pool:
 
     def __init__(self, sidecar: Sidecar) -> None:
         self._sidecar, self._process = sidecar, os.getpid()
+        self.url, self.turns = sidecar.url, Turns(sidecar.url)
         place = urllib.parse.urlsplit(sidecar.url)
         self._headers = f"Host: {place.netloc or 'localhost'}\r\n"
         if place.scheme == "https":  # a TLS tunnel adds no header, and the sidecar would take a cut stream for our death
@@ -64,12 +66,16 @@ class Pool:
                 raise
             raise no_answer(self._sidecar.url, error) from error
 
-    async def insist(self, io: IO, method: str, path: str, headers: str = "") -> Json:
-        """Repeats a request for some seconds: the sidecar may be restarting."""
+    async def delete(self, io: IO, path: str, headers: str, timeout: float = ANSWER_MAX) -> None:
+        async with self.turns.take("release", io, timeout) as left:
+            await self.request(io, "DELETE", path, timeout=left, headers=headers)
+
+    async def insist_on_delete(self, io: IO, path: str, headers: str) -> None:
+        """Repeats the request for some seconds: the sidecar may be restarting."""
         until = monotonic() + ANSWER_MAX
         while True:
             try:
-                return await self.request(io, method, path, headers=headers)
+                return await self.delete(io, path, headers)
             except LockError as error:
                 if not error.retryable or monotonic() >= until:
                     raise
@@ -117,7 +123,8 @@ class Pool:
         error = error_of(status, body) if status >= 300 else None
         # A full sidecar has only a few connections left for holders, and a refused one would occupy one of them.
         is_refused = error and error.code == "overloaded"
-        if connection.reusable and not is_refused and len(idle) < (IDLE_MAX if idle is self._idle else 1):
+        has_room = (len(idle) < IDLE_MAX or len(idle) < len(self.turns.queued)) if idle is self._idle else not idle
+        if connection.reusable and not is_refused and has_room:
             idle.append(connection)
         else:
             connection.close()

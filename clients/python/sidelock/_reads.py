@@ -6,10 +6,11 @@ from ._connection import Connection, Json
 from ._errors import LockError, is_from_app
 from ._io import IO
 from ._link import link_to
+from ._log import warn_of_dead_connection
 from ._sidecar import Sidecar, lock_path
 
 # Seconds.
-SILENCE_MAX = 15.0  # the sidecar sends a comment every 5
+SILENCE_MAX = 15.0  # the sidecar sends a comment every 2, or every 5 before 0.5.0
 RECONNECT = 0.2
 
 
@@ -88,6 +89,8 @@ class LeaderChanges:
             except (OSError, ValueError) as error:
                 if is_from_app(error):
                     raise
+                if isinstance(error, OSError):
+                    warn_of_dead_connection(self._sidecar.url, error)
                 self.close()
             except LockError as error:
                 if not error.retryable or self._last is None:

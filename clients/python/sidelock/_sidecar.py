@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ._errors import LockError, is_out_of_files, no_answer
+from ._log import warn_rarely
 
 File = str | os.PathLike[str]
 
@@ -60,6 +61,8 @@ def _check_url(url: str) -> None:
         is_https = False
     if not (is_https or (place.scheme == "http" and place.hostname) or (place.scheme == "unix" and place.path)):
         raise LockError("invalid-request", f"the sidecar's address must be http://HOST:PORT, https://HOST[:PORT] or unix:PATH, not {url!r}")
+    if place.scheme == "http" and place.path.strip("/"):
+        warn_rarely("sidelock: the path in the sidecar's address is ignored: %s", place.path)
 
 
 def claim_path(claim_id: str) -> str:

@@ -1,40 +1,54 @@
-"""The event streams to which claims are bound. When a stream closes, the sidecar ends its claims."""
+"""The event stream to which claims are bound. When it closes, the sidecar ends its claims."""
 
 import contextlib
 import json
 import secrets
 import threading
 from collections.abc import Callable
+from typing import NamedTuple
 
 from ._clock import monotonic
 from ._connection import Connection, Json
 from ._durations import ANSWER_MAX
-from ._errors import LockLost, end_reason
+from ._errors import LockError, LockLost, end_reason
 from ._idle import IdleWatch
 from ._io import BLOCKING, IO, run
+from ._log import warn_of_dead_connection
+from ._outcomes import Outcomes
 from ._pool import Pool
 from ._threads import spawn
 
-ASK_AGAIN = 10.0  # seconds for which a sidecar without client streams is not asked for one
-REQUIRE_RENEWALS = "Prefer: require-renewals\r\n"  # else a frozen process would keep its locks, which it counts as lost
+# Without renewals, a frozen process would keep its locks, which it counts as lost.
+PREFERENCES = "Prefer: require-renewals, stream-outcomes\r\n"
+
+
+class Stream(NamedTuple):
+    client_id: str
+    connection: Connection
+    outcomes: Outcomes
+    sends_outcomes: bool  # since 0.7.0
 
 
 class Streams:
-    """One stream for the whole process; or, at a sidecar of an earlier release, one for each claim."""
+    """Keeps one stream for the whole process."""
 
-    def __init__(self, pool: Pool, idle: IdleWatch, on_end: Callable[[str, str], None], on_break: Callable[[], None]) -> None:
-        """`on_end` gets the id of a claim that has ended, and the reason."""
-        self._pool, self._idle, self._on_end, self._on_break = pool, idle, on_end, on_break
+    def __init__(
+        self,
+        pool: Pool,
+        idle: IdleWatch,
+        on_end: Callable[[str, str], None],
+        on_break: Callable[[], None],
+        on_unreadable: Callable[[str], None],
+    ) -> None:
+        """`on_end` gets the id of a claim that has ended, and the reason. `on_unreadable` gets the client id."""
+        self._pool, self._idle, self._on_end, self._on_break, self._on_unreadable = pool, idle, on_end, on_break, on_unreadable
         self._opening = threading.RLock()
-        self._open: dict[str, Connection] = {}  # by the id of the client or the claim
+        self._open: dict[str, Stream] = {}  # at most one; `pop` lets only one thread take it
         self._client_id = ""
-        self._unsupported_until = 0.0
 
-    async def client_id(self, io: IO) -> str | None:
-        """The id of the process's stream, which is opened if necessary. None if the sidecar has no such streams."""
-        if current := self.open_client_id():
-            return current
-        return None if monotonic() < self._unsupported_until else await io.call(self._open_for_client)
+    async def current(self, io: IO) -> Stream:
+        """Opens the stream if necessary."""
+        return self._open.get(self._client_id) or await io.call(self._open_stream)
 
     def open_client_id(self) -> str | None:
         """The id of the process's stream, if that is open."""
@@ -44,60 +58,56 @@ class Streams:
         """Names the process's stream in a request. Empty if that is not open."""
         return f"?client={current}" if (current := self.open_client_id()) else ""
 
-    def is_open(self, stream_id: str) -> bool:
-        return stream_id in self._open
+    def close(self) -> None:
+        if stream := self._open.pop(self._client_id, None):
+            stream.connection.shutdown()
 
-    async def open_for_claim(self, io: IO, claim_id: str, timeout: float | None) -> None:
-        self._follow(claim_id, await self._pool.open_stream(io, f"/v1/claims/{claim_id}/events?bind=true", timeout))
-
-    def close(self, stream_id: str) -> None:
-        if connection := self._open.pop(stream_id, None):
-            connection.shutdown()
-
-    def close_all(self) -> None:
-        for stream_id in self._open.copy():
-            self.close(stream_id)
-
-    def detach(self, stream_id: str) -> Connection | None:
+    def detach(self, client_id: str) -> Stream | None:
         """Stops using a stream, and leaves it open. None if that has happened before."""
-        connection = None if self._pool.inherited else self._open.pop(stream_id, None)
-        if connection:
-            self._unsupported_until = 0.0
+        stream = None if self._pool.inherited else self._open.pop(client_id, None)
+        if stream:
             self._pool.close_idle()
-        return connection
+        return stream
 
-    def _open_for_client(self) -> str | None:
+    def _open_stream(self) -> Stream:
         until = monotonic() + ANSWER_MAX  # at a sidecar that hangs, the callers' waits must not add up
         with self._opening:
-            if self._client_id not in self._open:
-                self._client_id = secrets.token_hex(16)
-                path, timeout = f"/v1/clients/{self._client_id}/events", max(until - monotonic(), 0.01)
-                try:
-                    self._follow(self._client_id, run(self._pool.open_stream(BLOCKING, path, timeout, REQUIRE_RENEWALS)))
-                except LockLost:  # 404
-                    self._unsupported_until = monotonic() + ASK_AGAIN
-                    return None
-            return self._client_id
+            if stream := self._open.get(self._client_id):
+                return stream
+            client_id = self._client_id = secrets.token_hex(16)
+            path, timeout = f"/v1/clients/{client_id}/events", max(until - monotonic(), 0.01)
+            try:
+                connection = run(self._pool.open_stream(BLOCKING, path, timeout, PREFERENCES))
+            except LockLost as error:
+                if self._pool.inherited:
+                    raise
+                detail = f"the sidecar at {self._pool.url} has no streams for clients, so it is older than 0.2.0: upgrade it"
+                raise LockError("sidecar-unreachable", detail) from error
+            opened = Stream(client_id, connection, Outcomes(self._pool.url), connection.has_applied(b"stream-outcomes"))
+            self._open[client_id] = opened
+            self._idle.start()
+            if not spawn("events", lambda: self._read(opened)):  # at exit; requests then block
+                opened = self._open[client_id] = opened._replace(sends_outcomes=False)
+            return opened
 
-    def _follow(self, stream_id: str, connection: Connection) -> None:
-        self._open[stream_id] = connection
-        self._idle.start()
-        spawn("events", lambda: self._read(stream_id, connection))
-
-    def _read(self, stream_id: str, connection: Connection) -> None:
-        """Closes only a connection that has ended. After any other failure, the stream stays in use, and renewals report the losses."""
+    def _read(self, stream: Stream) -> None:
+        """Closes only a connection that has ended. After any other failure, the stream stays open for its claims."""
         try:
             while True:
                 with contextlib.suppress(json.JSONDecodeError, UnicodeDecodeError):
-                    self._handle(run(connection.event(BLOCKING, None)))
-        except OSError:
-            if self.detach(stream_id):
+                    self._handle(stream, run(stream.connection.event(BLOCKING, None)))
+        except OSError as error:
+            if self.detach(stream.client_id):
+                warn_of_dead_connection(self._pool.url, error)
                 self._on_break()
-            connection.close()
-        except ValueError:
-            return
+            stream.outcomes.fail(error)
+            stream.connection.close()
+        except Exception as error:
+            self._on_unreadable(stream.client_id)
+            stream.outcomes.fail(error)
 
-    def _handle(self, event: Json) -> None:
-        if "claim_id" in event and "state" in event and (reason := end_reason(event)):
+    def _handle(self, stream: Stream, event: Json) -> None:
+        if "request_id" in event:
+            stream.outcomes.deliver(event)
+        elif "claim_id" in event and "state" in event and (reason := end_reason(event)):
             self._on_end(event["claim_id"], reason)
-            self.close(event["claim_id"])

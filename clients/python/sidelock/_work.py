@@ -29,11 +29,6 @@ class Work:
         return self.is_done_by_caller() or (caller_blocks and self._thread is threading.current_thread())
 
 
-def is_nested(own: Work | None) -> bool:
-    """Whether the caller is in a block other than `own`. The tasks that a block starts are not: there may be thousands."""
-    return any(work is not own and not work.ended.is_set and work.is_done_by_caller() for work in _enclosing.get())
-
-
 def gave_up_waiting(error: BaseException) -> bool:
     """Whether a cancellation or timeout has ended the wait for a future. The timeout of a socket leaves no work behind."""
     if not isinstance(error, TimeoutError) or not error.__traceback__:

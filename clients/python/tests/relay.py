@@ -16,6 +16,8 @@ class Relay:
     def __init__(self, url, tls=None):
         self.heads = []
         self.intercept = lambda head: None  # may return a response
+        self.change_request = lambda head: head
+        self.hold_response = lambda data: None  # may return a `threading.Event`, which lets the data pass
         self._upstream, self._tls, self._writers = urllib.parse.urlsplit(url), tls, []
 
     def __enter__(self):
@@ -54,9 +56,11 @@ class Relay:
             if refusal := self.intercept(head):
                 client.write(refusal)
             else:
-                sidecar.write(head.encode() + body)
+                sidecar.write(self.change_request(head).encode() + body)
 
     async def _copy(self, responses, client):
         while data := await responses.read(65536):
+            if gate := self.hold_response(data):
+                await asyncio.to_thread(gate.wait, LONG)
             client.write(data)
         client.close()

@@ -72,7 +72,7 @@ held._claim.deadline = 0  # much later
 assert held.lost
 stream = held._link.keeper.streams.open_client_id()
 client.close()
-assert stream and held._link.keeper.streams.is_open(stream)
+assert stream and held._link.keeper.streams.open_client_id() == stream
 """,
     "new locks race with the end of the stream": "_idle.IDLE_MAX = 0.001\n" + """
 streams, done = set(), threading.Event()

@@ -35,6 +35,7 @@ def test_refusal_has_the_holder_and_the_trace_id_also_in_a_copy(client, name):
         assert (error.code, error.retryable) == ("lock-held", True)
         assert (error.holder.owner, error.holder.pid) == ("billing", os.getpid())
         assert str(error) == error.args[0] == f"lock-held: {error.detail} (trace {error.trace_id})"
+        assert " ".join(error.args).startswith(str(error))
 
 
 def test_loss_that_the_sidecar_answers_has_the_trace_id(client):
@@ -42,6 +43,14 @@ def test_loss_that_the_sidecar_answers_has_the_trace_id(client):
         client.renew("unknown")
     assert lost.value.trace_id and lost.value.holder is None
     assert {(it.code, it.reason, str(it)) for it in with_copies(lost.value)} == {("claim-lost", "not-found", str(lost.value))}
+    assert " ".join(lost.value.args) == str(lost.value) and " ".join(LockLost("released").args) == "claim-lost: released"
+
+
+def test_errors_that_celery_has_stored_for_0_6_0_can_be_read():
+    refusal = LockError("lock-held: taken (trace ab)", "taken", True, {"trace_id": "ab"})
+    assert (refusal.code, refusal.detail, refusal.retryable, refusal.trace_id) == ("lock-held", "taken", True, "ab")
+    lost = LockLost("claim-lost: broken (trace ab)", "ab")
+    assert (lost.reason, lost.trace_id) == ("broken", "ab")
 
 
 class OrderBusy(LockError):

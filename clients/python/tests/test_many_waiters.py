@@ -5,8 +5,7 @@ import sys
 
 import pytest
 from relay import Relay, response
-from sidelock import Client, _admission, _claim
-from sidelock._admission import Admission, Ticket
+from sidelock import Client, _claim
 
 PRELUDE = """
 import asyncio, contextlib, os, resource, sys, time
@@ -31,16 +30,51 @@ async def queued(count):
 async def main():
     async with client.lock("a"):
         tasks = [asyncio.create_task(work()) for _ in range(200)]
-        await queued(32)
+        await queued(200)
         await work("other")
         late, = await asyncio.gather(work(wait=0.01), return_exceptions=True)
-        assert late.code == "wait-timeout" and "open files is 64" in late.detail, late
+        assert late.code == "wait-timeout" and late.holder, late
         for task in tasks[:100]:
             task.cancel()
         await asyncio.wait(tasks[:100])
+        await queued(100)
         tasks += map(asyncio.create_task, [nested(), work(priority=9), work(owner="me")])
-        await queued(35)
+        await queued(103)
     assert len(set(await asyncio.gather(*tasks[100:]))) == 103
+
+asyncio.run(main())
+"""
+NESTED = """
+client = AsyncClient()
+
+async def work(number):
+    async with client.lock(f"account/{number}", wait=FOREVER), client.lock("pool", limit=2, wait=FOREVER):
+        open(os.devnull).close()
+
+async def main():
+    async with client.lock("pool", limit=2, permits=2):
+        tasks = [asyncio.create_task(work(it)) for it in range(200)]
+        while (await client.read("pool")).queue_length < 200:
+            await asyncio.sleep(0.01)
+    await asyncio.gather(*tasks)
+
+asyncio.run(main())
+"""
+BLOCKED_LOOP = """
+async def main():
+    tasks = [asyncio.create_task(AsyncClient().lock(f"task/{it}").acquire()) for it in range(200)]
+    await asyncio.sleep(0)
+    Client().lock("thread").acquire().release()
+    await asyncio.gather(*tasks)
+
+asyncio.run(main())
+"""
+OUTAGE = """
+async def main():
+    client = AsyncClient("unix:/nonexistent")
+    waiters = [asyncio.create_task(client.lock("a", wait=FOREVER).acquire()) for _ in range(100)]
+    tries = await asyncio.gather(*(client.try_lock("a", wait=0.01) for _ in range(100)), return_exceptions=True)
+    assert {it.code for it in tries} == {"sidecar-unreachable"} and not any(it.done() for it in waiters)
 
 asyncio.run(main())
 """
@@ -63,8 +97,17 @@ held.release()
 """
 
 
-@pytest.mark.parametrize("program", [CROWD, NO_FILE_LEFT], ids=["more waiters than files", "no file left"])
-def test_holder_keeps_its_lock(program, sidelock_url, tmp_path):
+PROGRAMS = {
+    "more waiters than files": CROWD,
+    "nested waiters leave files to the app": NESTED,
+    "a blocking call passes the tasks of its own loop": BLOCKED_LOOP,
+    "an outage does not read as busy": OUTAGE,
+    "no file left": NO_FILE_LEFT,
+}
+
+
+@pytest.mark.parametrize("program", PROGRAMS.values(), ids=PROGRAMS)
+def test_with_64_files(program, sidelock_url, tmp_path):
     (token := tmp_path / "token").write_text("any")
     done = subprocess.run([sys.executable, "-B", "-c", PRELUDE + program, token], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr
@@ -78,21 +121,3 @@ def test_late_grant_needs_no_read(url, name, monkeypatch, durable):
         held = Client(full.url).lock(name, durable=durable, ttl=60).acquire()
         held.release()
     assert any(head.startswith(f"POST /v1/claims/{held.claim_id}/renew") for head in full.heads)
-
-
-def test_queues_are_fair_and_bounded(monkeypatch, caplog):
-    def admitted():
-        return " ".join(name for name, ticket in tickets.items() if ticket.admitted.is_set)
-
-    monkeypatch.setattr(_admission, "files_max", lambda: 4)
-    admission = Admission()
-    tickets = {name: Ticket(name[0], is_urgent=name == "nested") for name in "a1 a2 a3 a4 a5 b1 c1 nested".split()}
-    for ticket in tickets.values():
-        admission.enter(ticket)
-    assert admitted() == "a1 a2 b1 nested" and "limit on open files is 4" in caplog.text
-    for leaver, expected in [("nested", "a1 a2 b1"), ("a3", "a1 a2 b1"), ("a1", "a2 b1 c1"), ("b1", "a2 a4 c1"), ("a2", "a4 a5 c1")]:
-        admission.leave(tickets.pop(leaver))
-        assert admitted() == expected
-    for ticket in [*tickets.values()] * 2:
-        admission.leave(ticket)
-    assert not admission._by_locks and not admission._admitted

@@ -1,0 +1,117 @@
+"""A waiting call gets its response on the stream."""
+
+import asyncio
+import re
+import socket
+import threading
+
+import pytest
+from relay import Relay, response
+from sidelock import FOREVER, AsyncClient, Client, LockError, _outcomes
+from sidelock._log import _warned_at
+from waits import LONG, eventually, in_thread, queued
+
+NOT_FOUND = response(404, '{"code": "not-found", "retryable": false, "trace_id": "ab"}')
+
+
+def claim_ids(relay):
+    return [found[1] for head in relay.heads if (found := re.match(r"PUT /v1/claims/(\w+)", head))]
+
+
+def count_202(relay):
+    accepted = []
+    relay.hold_response = lambda data: accepted.append(data) if data.startswith(b"HTTP/1.1 202") else None
+    return accepted
+
+
+def test_outcome_may_overtake_its_202(client, url, name, monkeypatch):
+    held, accepted, delivered, deliver = client.lock(name).acquire(), threading.Event(), threading.Event(), _outcomes.Outcomes.deliver
+    monkeypatch.setattr(_outcomes.Outcomes, "deliver", lambda *it: (deliver(*it), delivered.set()))
+    with Relay(url) as relay:
+        relay.hold_response = lambda data: data.startswith(b"HTTP/1.1 202") and (accepted.set() or delivered)
+        waiter = in_thread(Client(relay.url).lock(name, wait=FOREVER).acquire)
+        assert accepted.wait(LONG)
+        held.release()
+        waiter.result(LONG).release()
+    assert delivered.is_set() and len(claim_ids(relay)) == 1
+
+
+@pytest.mark.parametrize("durable", [False, True])
+def test_cancellation_needs_no_delete_to_leave_the_queue(client, url, name, durable):
+    async def main(relay, accepted):
+        tasks = [asyncio.create_task(AsyncClient(relay.url).lock(name, wait=FOREVER, durable=durable).acquire()) for _ in range(40)]
+        await asyncio.to_thread(eventually, lambda: len(accepted) == len(tasks))
+        await asyncio.to_thread(queued, client, name, len(tasks))
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+    with client.lock(name), Relay(url) as relay:
+        relay.intercept = lambda head: head.startswith("DELETE") and response(403)
+        asyncio.run(main(relay, count_202(relay)))
+        queued(client, name, 0)
+    assert any(head.startswith("DELETE") for head in relay.heads)
+
+
+def test_waiter_keeps_its_claim_when_the_stream_is_cut(client, url, name):
+    held = client.lock(name).acquire()
+    with Relay(url) as relay:
+        relay.change_request = lambda head: head.replace("\r\n", "\r\nVia: 1.1 relay\r\n", 1)
+        accepted = count_202(relay)
+        waiter = in_thread(Client(relay.url).lock(name, wait=FOREVER).acquire)
+        eventually(lambda: accepted)
+        relay.cut()
+        eventually(lambda: len(accepted) == 2)
+        held.release()
+        granted = waiter.result(LONG)
+        granted.release()
+    assert claim_ids(relay) == [granted.claim_id] * 2
+
+
+def test_request_blocks_at_an_older_sidecar(client, url, name):
+    held = client.lock(name).acquire()
+    with Relay(url) as relay:
+        relay.change_request = lambda head: head.replace(", stream-outcomes", "")
+        waiter = in_thread(Client(relay.url).lock(name, wait=FOREVER).acquire)
+        queued(client, name)
+        held.release()
+        waiter.result(LONG).release()
+    assert claim_ids(relay) and not any("stream-outcome=" in head for head in relay.heads)
+
+
+def test_sidecar_without_streams_is_refused(url, name):
+    with Relay(url) as relay, pytest.raises(LockError, match="older than 0.2.0") as refused:
+        relay.intercept = lambda head: head.startswith("GET /v1/clients/") and NOT_FOUND
+        Client(relay.url).lock(name, wait=FOREVER).acquire()
+    assert not refused.value.retryable
+
+
+def test_durable_claim_works_at_a_sidecar_without_the_stream(url, name):
+    with Relay(url) as balancer:
+        balancer.intercept = lambda head: "?client=" in head and NOT_FOUND
+        Client(balancer.url).lock(name, durable=True, ttl=60).acquire().release()
+    assert len(claim_ids(balancer)) == 2
+
+
+@pytest.mark.parametrize("body", ["<html>slow down</html>", '{"code": "RATE_LIMIT"}'])
+def test_429_of_a_proxy_is_an_outage(url, name, body):
+    refusals = [response(429, body)] * 2
+    with Relay(url) as relay:
+        relay.intercept = lambda head: head.startswith("PUT") and refusals and refusals.pop()
+        Client(relay.url).lock(name, wait=LONG).acquire().release()
+    assert not refusals
+
+
+def test_ignored_path_is_logged(url, name, caplog):
+    _warned_at.clear()
+    Client(f"{url}/team-a").lock(name).acquire().release()
+    assert "is ignored: /team-a" in caplog.text
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_KEEPIDLE"), reason="the option has another name here")
+def test_stream_notices_a_dead_peer_within_30_seconds(client, name):
+    with client.lock(name) as held:
+        [stream] = held._link.keeper.streams._open.values()
+        option = stream.connection._socket.getsockopt
+        idle, interval, count = (option(socket.IPPROTO_TCP, it) for it in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT))
+        assert option(socket.SOL_SOCKET, socket.SO_KEEPALIVE) and idle + interval * count < 30

@@ -115,14 +115,8 @@ final class Acquisition {
         if (claim != null && claim.isLost()) giveBack();
         if (claim == null) beginClaim();
         notSent = null;
-        try {
-            // A repeat must have the same fields, even if the sidecar was upgraded meanwhile.
-            opening = stream != null && stream.isOld() ? stream : claim.chooseStream();
-            return opening.whenOpen();
-        } catch (LockException error) {
-            notSent = error;
-            return CompletableFuture.completedFuture(null);
-        }
+        opening = claim.chooseStream();
+        return opening.whenOpen();
     }
 
     private void beginClaim() {
@@ -137,7 +131,7 @@ final class Acquisition {
         try {
             opening.awaitOpen(nanosLeft());
             stream = opening;
-            var path = Sidecar.claimPath(claim.id) + (stream.isOld() ? "" : "?client=" + stream.clientId);
+            var path = Sidecar.claimPath(claim.id) + "?client=" + stream.clientId();
             sent = System.nanoTime();
             exchange = keeper.sidecar.transport.send("PUT", path, headers, body(), nanosLeft());
             existedBefore = mayExist;
@@ -184,8 +178,8 @@ final class Acquisition {
 
     /** Returns the pause; empty if the call fails. The status is that of the PUT. */
     private Optional<Duration> prepareRepeat(int status, LockException error) {
-        // A sidecar that has restarted may be unable to continue the claim. An old one ends each wait after an hour.
-        if (error.code.equals("claim-conflict") && mayExist || error.code.equals("wait-timeout") && isLongWait() && stream.isOld()) {
+        // A sidecar that has restarted may be unable to continue the claim.
+        if (error.code.equals("claim-conflict") && mayExist) {
             Threads.await(giveBack(), giveBackWait());
             return Optional.of(Sidecar.RETRY);
         }
@@ -194,7 +188,7 @@ final class Acquisition {
             if (keeper.hasTestEnded()) return Optional.empty(); // a test server does not come back
             if (waitMs > 0) DefaultAddress.refuseWaitBeforeTestServer(keeper, error);
         }
-        boolean streamIsGone = status == 404 && error.isNotFound() && !stream.isOld();
+        boolean streamIsGone = status == 404 && error.isNotFound();
         if (streamIsGone) keeper.retireStream(stream);
         // The error of an outage must come before the wait-timeout with which the client ends a long wait.
         long waitLeftMs = Math.max(waitMs, 0) - millisSince(began) - (isLongWait() ? Outage.PAUSE_MAX_MS : 0);
@@ -218,10 +212,8 @@ final class Acquisition {
     private String body() {
         var fields = request.fields();
         fields.remove("queue"); // the client decides how it waits
-        if (!stream.isOld()) fields.putAll(origin);
-        if (isLongWait() && stream.isOld()) {
-            fields.put("wait_ms", Request.WAIT_MS_MAX);
-        } else if (isLongWait()) {
+        fields.putAll(origin);
+        if (isLongWait()) {
             fields.remove("wait_ms");
             fields.put("wait_forever", true);
         } else if (waitMs > 0) {
@@ -255,7 +247,7 @@ final class Acquisition {
             keeper.retire(unused);
             return CompletableFuture.completedFuture(null);
         }
-        return keeper.cleanUp(unused, stream.isOld() ? "" : "?unused=true");
+        return keeper.cleanUp(unused, "?unused=true");
     }
 
     /** The lock of the last claim was released, so a further attempt needs a new claim. */

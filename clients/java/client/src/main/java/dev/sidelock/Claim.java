@@ -5,14 +5,13 @@ import java.util.List;
 import java.util.Map;
 
 /** A claim as the API shows it. Its times count from {@code sent}, when it was asked for: early is safe. */
-record Claim(String id, String state, String why, long sent, long safeForNanos, long leaseNanos, Map<String, Long> tokens) {
+record Claim(String id, String state, String why, long sent, long safeForNanos, Map<String, Long> tokens) {
     static Claim of(Map<String, Object> json, long sent) {
         var tokens = new LinkedHashMap<String, Long>();
         for (var each : (List<?>) json.get("locks"))
             if (each instanceof Map<?, ?> lock && lock.get("token") instanceof Long token)
                 tokens.put((String) lock.get("name"), token);
-        return new Claim((String) json.get("claim_id"), (String) json.get("state"), why(json), sent,
-            nanos(json.get("safe_for_ms")), nanos(json.get("expires_in_ms")), tokens);
+        return new Claim((String) json.get("claim_id"), (String) json.get("state"), why(json), sent, nanos(json.get("safe_for_ms")), tokens);
     }
 
     /** Of a field in milliseconds; 0 if it is absent. */
@@ -33,7 +32,7 @@ record Claim(String id, String state, String why, long sent, long safeForNanos, 
     boolean isEarly() { return System.nanoTime() - sent > safeForNanos / 10; }
 
     /** Keeps {@code sent}, which orders renewals. */
-    Claim extendedTo(long deadline) { return new Claim(id, state, why, sent, Math.max(safeForNanos, deadline - sent), leaseNanos, tokens); }
+    Claim extendedTo(long deadline) { return new Claim(id, state, why, sent, Math.max(safeForNanos, deadline - sent), tokens); }
 
     boolean isGranted() { return state.equals("granted"); }
 }

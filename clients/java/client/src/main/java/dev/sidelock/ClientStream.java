@@ -1,93 +1,132 @@
 package dev.sidelock;
 
+import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.locks.LockSupport;
 
 /**
  * The connection to which the claims of this process are bound. The sidecar reports losses on it, and takes its end for the
  * death of the process. Only its own thread uses it, so no interrupt closes it.
  */
 final class ClientStream {
-    /** How often the client checks whether an old sidecar was upgraded. */
-    private static final Duration PROBE_EVERY = Duration.ofSeconds(10);
     /** A stream opens at once. Twice this time is less than the 10 s after which a call gives up without knowing why. */
-    private static final Duration OPEN_SLOW = Duration.ofSeconds(3);
+    private static final Duration OPEN_MAX = Duration.ofSeconds(4);
+    /** Keeps the reader from spinning while the heap is full. */
+    private static final Duration FAILURE_PAUSE = Duration.ofMillis(50);
     /** Without it, a frozen process would keep its locks, which it counts as lost. */
-    private static final String REQUIRE_RENEWALS = "Prefer: require-renewals\r\n";
+    private static final String PREFERENCES = "Prefer: require-renewals\r\n";
 
-    final String clientId = Sidecar.newId();
     private final Keeper keeper;
-    private final Connection connection;
+    private final Transport transport;
     /** Has null, or why the stream did not open. */
     private final CompletableFuture<LockException> opened = new CompletableFuture<>();
     private final Thread reader = Pool.newStreamThread(this::follow);
-    private volatile boolean isOld, isBuffered;
+    /** Of the last attempt to open the stream; null before the first. */
+    private volatile String clientId;
+    private volatile Connection connection;
+    private volatile boolean isBuffered, isClosed;
 
     ClientStream(Keeper keeper) {
         this.keeper = keeper;
-        connection = keeper.sidecar.transport.open();
+        transport = keeper.sidecar.transport;
     }
 
-    /** Whether the sidecar has no such streams, so that each claim needs {@link ClaimEvents}. */
-    boolean isOld() { return isOld; }
+    /** Final once the stream is open. */
+    String clientId() { return clientId; }
 
     /** Whether the stream has failed to open because a proxy holds it back, which no wait cures. */
-    boolean isBuffered() { return isBuffered && opened.getNow(null) != null; }
+    boolean isBuffered() { return isBuffered; }
 
     void start() { reader.start(); }
 
     /** Has no {@code finally} that closes the stream, because the process and its work can outlive an {@link Error} here. */
     private void follow() {
         if (!open()) return;
-        Transport.readUntilEnd(connection, keeper::onEvent);
+        var end = readUntilEnd();
+        boolean isBroken = !isClosed;
         keeper.disconnect(this);
+        if (isBroken) transport.warnOfBrokenStream(end);
     }
 
     /** Returns whether claims can be bound to the stream. */
     private boolean open() {
-        Future<?> diagnosis = null;
         LockException failure = null;
-        boolean hasBegun = false;
+        boolean isOpen = false;
         try {
-            diagnosis = Threads.after(OPEN_SLOW.toNanos(), this::detectBuffering);
-            keeper.sidecar.transport.openEvents(connection, "/v1/clients/" + clientId + "/events", REQUIRE_RENEWALS);
-            hasBegun = true;
+            connect();
+            isOpen = true;
         } catch (LockException error) {
-            isOld = error.isNotFound();
-            if (!isOld) failure = error;
-        } catch (InterruptedException interrupted) {
-            failure = LockException.unreachable("the thread of the event stream was interrupted");
+            failure = error.isNotFound() ? tooOld() : error;
         } finally {
-            if (!hasBegun) discard();
-            opened.complete(failure);
-            if (diagnosis != null) diagnosis.cancel(false);
+            if (!isOpen) keeper.disconnect(this);
+            opened.complete(isOpen || failure != null ? failure : LockException.unreachable("the thread of the event stream has failed"));
         }
-        return hasBegun;
+        return isOpen;
     }
 
-    private void discard() {
-        connection.close();
-        if (isOld) Threads.TIMER.schedule(() -> keeper.disconnect(this), PROBE_EVERY.toNanos(), TimeUnit.NANOSECONDS);
-        else keeper.disconnect(this);
+    private LockException tooOld() {
+        var detail = "the sidecar at " + keeper.endpoint + " is older than 0.2.0, and has no streams for clients: upgrade it";
+        return new LockException("sidecar-unreachable", detail, false);
     }
 
-    /** Gives the stream up if it does not open although other requests are answered. */
-    private void detectBuffering() {
+    /**
+     * Goes on while the sidecar hangs, because each call has its own time limit for that. One stream that stays silent beside other
+     * responses proves nothing: the sidecar's machine may have restarted in between.
+     */
+    private void connect() {
+        for (boolean wasAnswering = false; !tryConnect();) {
+            boolean isAnswering = isSidecarAnswering();
+            isBuffered = wasAnswering && isAnswering;
+            if (isBuffered) throw LockException.unreachable("the sidecar answers requests, but its event stream does not arrive: "
+                + "a proxy probably buffers it; connect to the sidecar directly");
+            wasAnswering = isAnswering;
+        }
+    }
+
+    /** Returns false if the stream stays silent. No claim is bound to it yet, so closing it frees no lock. */
+    private boolean tryConnect() {
+        clientId = Sidecar.newId();
+        connection = transport.open();
+        if (isClosed) throw LockException.silent();
+        try {
+            transport.openEvents(connection, "/v1/clients/" + clientId + "/events", PREFERENCES, OPEN_MAX);
+            return true;
+        } catch (LockException error) {
+            if (isClosed || !connection.isClosed()) throw error;
+            return false;
+        } catch (InterruptedException interrupted) {
+            throw LockException.unreachable("the thread of the event stream was interrupted");
+        }
+    }
+
+    private boolean isSidecarAnswering() {
         try {
             keeper.sidecar.ask("GET", "/v1/mode", "");
+            return true;
         } catch (LockException | InterruptedException silent) {
-            if (!opened.isDone()) Outage.warn(silent);
-            return; // the sidecar hangs, and each call has its own time limit for that
+            if (!isClosed) Outage.warn(silent);
+            return false;
         }
-        if (Threads.await(opened, OPEN_SLOW)) return; // the sidecar may have hung until now
-        var detail = "the sidecar answers requests, but its event stream does not arrive: a proxy probably buffers it; "
-            + "connect to the sidecar directly";
-        isBuffered = true;
-        if (opened.complete(LockException.unreachable(detail))) keeper.disconnect(this);
+    }
+
+    /**
+     * Returns only when the stream has ended, with the cause: an earlier close would free the locks. A failure, such as a full heap,
+     * can skip an event. The next renewal then reports that loss.
+     */
+    private IOException readUntilEnd() {
+        IOException end = null;
+        while (!connection.hasEnded()) {
+            try {
+                end = Transport.readEvents(connection, keeper::onEvent);
+            } catch (InterruptedException | RuntimeException | Error failure) {
+                LockSupport.parkNanos(FAILURE_PAUSE.toNanos());
+            }
+        }
+        return end;
     }
 
     /** Completes when {@link #awaitOpen} need not wait any more. */
@@ -102,9 +141,12 @@ final class ClientStream {
         }
     }
 
-    void close() { connection.close(); }
+    void close() {
+        isClosed = true;
+        if (connection != null) connection.close();
+    }
 
-    boolean isClosed() { return connection.isClosed(); }
+    boolean isClosed() { return isClosed; }
 
     /** Waits for the end of the stream's thread. An interrupt does not end the wait. */
     void awaitEnd(Duration patience) {

@@ -5,6 +5,7 @@ import java.io.Closeable;
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.SocketAddress;
+import java.net.SocketOption;
 import java.net.StandardProtocolFamily;
 import java.net.StandardSocketOptions;
 import java.net.UnixDomainSocketAddress;
@@ -14,6 +15,7 @@ import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Locale;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLEngine;
@@ -28,6 +30,11 @@ final class Connection implements Closeable {
     private static final int BYTES_MAX = 16 << 20;
     /** A stream and an endless wait have no time limit of their own. A cold JVM can need seconds for its first handshake. */
     private static final Duration HANDSHAKE_MAX = Duration.ofSeconds(10);
+    /**
+     * A dead peer shows after 10 s + 3 x 5 s. These are names of {@code jdk.net.ExtendedSocketOptions}, because a runtime may lack
+     * that module, and a system those options. The system's own times then apply.
+     */
+    private static final Map<String, Integer> KEEP_ALIVE = Map.of("TCP_KEEPIDLE", 10, "TCP_KEEPINTERVAL", 5, "TCP_KEEPCOUNT", 3);
 
     private final SocketAddress address;
     private final SocketChannel socket;
@@ -50,8 +57,20 @@ final class Connection implements Closeable {
         this.engine = engine;
         boolean isUnix = address instanceof UnixDomainSocketAddress;
         socket = isUnix ? SocketChannel.open(StandardProtocolFamily.UNIX) : SocketChannel.open();
-        if (!isUnix) socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
+        if (!isUnix) setTcpOptions();
     }
+
+    @SuppressWarnings("unchecked") // the options of KEEP_ALIVE take integers
+    private void setTcpOptions() throws IOException {
+        socket.setOption(StandardSocketOptions.TCP_NODELAY, true).setOption(StandardSocketOptions.SO_KEEPALIVE, true);
+        for (var option : socket.supportedOptions()) {
+            try {
+                if (KEEP_ALIVE.containsKey(option.name())) socket.setOption((SocketOption<Integer>) option, KEEP_ALIVE.get(option.name()));
+            } catch (IOException | UnsupportedOperationException refused) { /* as if the system lacked the option */ }
+        }
+    }
+
+    <T> T option(SocketOption<T> name) throws IOException { return socket.getOption(name); }
 
     void send(String head, String body) throws IOException {
         if (channel == null) {

@@ -12,6 +12,8 @@ import java.util.function.UnaryOperator;
 /** One candidate in a leader election, or an observer of it. The leader is the holder of a lock. */
 public final class Election {
     private static final Duration RECONNECT_EVERY = Duration.ofMillis(200);
+    /** TCP keep-alive does not probe a connection whose request is unacknowledged. */
+    private static final Duration OPEN_MAX = Duration.ofSeconds(15);
 
     private final Client client;
     private final String name;
@@ -94,7 +96,7 @@ public final class Election {
 
     /**
      * Calls the listener on this thread with the current leader, and then after each change. May skip a leader whose term was very
-     * short. Reconnects by itself, and ends only by an exception.
+     * short. Reconnects by itself, also if the sidecar's machine dies without a word, and ends only by an exception.
      *
      * @throws LockException if the sidecar refuses the observer for good
      * @throws InterruptedException if the thread was interrupted
@@ -111,7 +113,7 @@ public final class Election {
         };
         while (true) {
             try (var connection = transport.open()) {
-                if (tryOpen(transport, connection, path)) Transport.readEvents(connection, handle);
+                if (tryOpen(transport, connection, path)) transport.warnOfBrokenStream(Transport.readEvents(connection, handle));
             }
             Thread.sleep(RECONNECT_EVERY.toMillis());
         }
@@ -119,7 +121,7 @@ public final class Election {
 
     private static boolean tryOpen(Transport transport, Connection connection, String path) throws InterruptedException {
         try {
-            transport.openEvents(connection, path);
+            transport.openEvents(connection, path, "", OPEN_MAX);
             return true;
         } catch (LockException error) {
             if (error.isWorthRepeating()) return false;

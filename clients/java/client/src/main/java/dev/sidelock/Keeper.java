@@ -68,19 +68,11 @@ final class Keeper {
     static Keeper shared(String url, Path tokenFile) { return shared(Endpoint.of(url, tokenFile)); }
 
     /** Returns the stream, and begins to open one if there is none. */
-    ClientStream stream() {
-        synchronized (this) {
-            if (stream != null) return stream;
-        }
-        return adopt(new ClientStream(this)); // outside the monitor: it may resolve a name
-    }
-
-    private synchronized ClientStream adopt(ClientStream fresh) {
+    synchronized ClientStream stream() {
         if (stream == null) {
+            var fresh = new ClientStream(this);
             fresh.start();
             stream = fresh;
-        } else {
-            fresh.close();
         }
         return stream;
     }
@@ -105,7 +97,7 @@ final class Keeper {
 
     /** Gets the claims from the time at which the stream was retired. A renewal may have bound each granted one to it. */
     private synchronized void closeWhenUnused(ClientStream retired, Map<KeptClaim, Boolean> wasGranted) {
-        boolean isNeeded = wasGranted.keySet().stream().anyMatch(it -> (wasGranted.get(it) || it.mayUse(retired)) && it.needsStream());
+        boolean isNeeded = wasGranted.keySet().stream().anyMatch(it -> (wasGranted.get(it) || it.isBoundTo(retired)) && it.needsStream());
         if (!isNeeded || retired.isClosed()) retired.close();
         else Threads.TIMER.schedule(() -> closeWhenUnused(retired, wasGranted), RETIRED_CHECK_EVERY.toNanos(), TimeUnit.NANOSECONDS);
     }
@@ -249,12 +241,11 @@ final class Keeper {
             var current = stream();
             current.awaitOpen(Sidecar.ANSWER_MAX.toNanos());
             var due = takeDue(current);
-            sendBatches(current, "claims", due.batched());
+            sendBatches(current, "claims", due.renewed());
             sendBatches(current, "abandon", due.abandoned());
             synchronized (this) {
                 due.abandoned().forEach(abandoned::remove);
             }
-            for (var id : due.single()) extendSingle(current, id);
         } catch (InterruptedException | LockException failed) {
             // The deadlines stand until the next round.
         } finally {
@@ -269,15 +260,14 @@ final class Keeper {
         if (pause != Long.MAX_VALUE) wakeBy(now + Math.max(pause, Sidecar.RETRY.toNanos()));
     }
 
-    private record Due(List<String> batched, List<String> single, List<String> abandoned) {}
+    private record Due(List<String> renewed, List<String> abandoned) {}
 
     private synchronized Due takeDue(ClientStream current) {
-        List<String> batched = new ArrayList<>(), single = new ArrayList<>();
+        var renewed = new ArrayList<String>();
         long now = System.nanoTime();
         for (var claim : List.copyOf(claims.values()))
-            if (claim.joinRound(current, now)) (claim.hasOwnStream() ? single : batched).add(claim.id);
-        if (current.isOld()) abandoned.clear();
-        return new Due(batched, single, List.copyOf(abandoned));
+            if (claim.joinRound(current, now)) renewed.add(claim.id);
+        return new Due(renewed, List.copyOf(abandoned));
     }
 
     private void sendBatches(ClientStream current, String field, List<String> ids) throws InterruptedException {
@@ -285,21 +275,13 @@ final class Keeper {
             var body = Json.write(Map.of(field, ids.subList(from, Math.min(from + BATCH_MAX, ids.size()))));
             long sent = System.nanoTime();
             try {
-                var answer = sidecar.ask("POST", "/v1/clients/" + current.clientId + "/renew", body);
+                var answer = sidecar.ask("POST", "/v1/clients/" + current.clientId() + "/renew", body);
                 Json.object(answer.get("ended")).forEach((id, reason) -> lose(id, LockException.lost((String) reason)));
                 Json.object(answer.get("safe_for_ms")).forEach((id, ms) -> extend(id, current, sent + Claim.nanos(ms)));
             } catch (LockException error) {
                 if (error.isNotFound()) retireStream(current);
                 throw error;
             }
-        }
-    }
-
-    private void extendSingle(ClientStream current, String id) throws InterruptedException {
-        try {
-            extend(id, current, sidecar.show(id).deadline());
-        } catch (LockException error) {
-            if (error.isLoss()) lose(id, error);
         }
     }
 }

@@ -44,10 +44,8 @@ final class KeptClaim {
     private volatile boolean isUnused;
     private volatile boolean isFake;
     private Future<?> alarm;
-    /** Of the last request or renewal; null while a request has yet to get its stream. */
+    /** Of the last request or renewal; null before the first. */
     private ClientStream stream;
-    /** Only at an old sidecar. */
-    private volatile ClaimEvents ownStream;
 
     KeptClaim(Keeper keeper, String id, Request request, ReentryKey reentry) {
         this.keeper = keeper;
@@ -60,19 +58,14 @@ final class KeptClaim {
     /** Returns the stream under which to request the claim. That stream stays open for the claim, even if it is retired meanwhile. */
     ClientStream chooseStream() {
         synchronized (keeper) {
-            stream = null;
-        }
-        var chosen = keeper.stream();
-        synchronized (keeper) {
-            return stream = chosen;
+            return stream = keeper.stream();
         }
     }
 
     /** Returns the lock of a claim that was granted under this stream. */
     Lock start(Claim answer, ClientStream boundTo, Thread owner) {
-        Lock lock;
         synchronized (keeper) {
-            lock = newLock(owner);
+            var lock = newLock(owner);
             granted = answer;
             keeper.recordGrant(this);
             stream = boundTo;
@@ -82,18 +75,16 @@ final class KeptClaim {
                 return lock;
             }
             if (reentry != null) REENTRANT.put(reentry, this);
-            if (boundTo.isOld()) openOwnStream();
-            else if (!keeper.isCurrent(boundTo)) keeper.wakeBy(System.nanoTime());
+            if (!keeper.isCurrent(boundTo)) keeper.wakeBy(System.nanoTime());
+            return lock;
         }
-        if (ownStream != null) ownStream.awaitFirstAttempt();
-        return lock;
     }
 
     /** Returns the lock of a claim that no sidecar knows. */
     Lock startFake(Map<String, Long> tokens) {
         synchronized (keeper) {
             isFake = true;
-            granted = new Claim(id, "granted", null, System.nanoTime(), FAKE_SAFE_FOR.toNanos(), 0, tokens);
+            granted = new Claim(id, "granted", null, System.nanoTime(), FAKE_SAFE_FOR.toNanos(), tokens);
             deadline = granted.deadline();
             return newLock(Thread.currentThread());
         }
@@ -165,7 +156,6 @@ final class KeptClaim {
             lossReported = CompletableFuture.allOf(locks.values().stream().filter(Objects::nonNull)
                 .map(future -> CompletableFuture.runAsync(() -> future.complete(error.copy()), Threads.POOL))
                 .toArray(CompletableFuture<?>[]::new));
-            if (ownStream != null) Threads.TIMER.schedule(ownStream::close, granted.leaseNanos(), TimeUnit.NANOSECONDS);
         }
     }
 
@@ -209,8 +199,8 @@ final class KeptClaim {
             if (!locks.isEmpty() || isFake) return;
             stopKeeping();
             if (reentry != null) REENTRANT.remove(reentry, this);
-            if (isUnused && !stream.isOld()) path += "?unused=true";
-            else if (!isDurable && !stream.isOld()) path += "?client=" + stream.clientId; // saves the event of this release
+            if (isUnused) path += "?unused=true";
+            else if (!isDurable) path += "?client=" + stream.clientId(); // saves the event of this release
         }
         // The sidecar may not know of the loss, and would count a release.
         var headers = wasLost && !isUnused ? "Prefer: lost\r\n" : isAsyncRelease ? "Prefer: respond-async\r\n" : "";
@@ -218,8 +208,7 @@ final class KeptClaim {
             keeper.sidecar.release(path, headers, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
             hasEnded = true;
         } finally {
-            if (ownStream != null) ownStream.close(); // only now: the sidecar takes a closed connection for the holder's death
-            else if (!hasEnded) keeper.abandon(this);
+            if (!hasEnded) keeper.abandon(this);
             keeper.retire(this);
         }
     }
@@ -230,12 +219,10 @@ final class KeptClaim {
 
     boolean isGranted() { return granted != null; }
 
-    boolean mayUse(ClientStream other) { return stream == null || stream == other; }
+    boolean isBoundTo(ClientStream other) { return stream == other; }
 
     /** Whether the claim waits, is held, or has a deadline in the future. */
     boolean needsStream() { return keeper.keeps(id) || isGranted() && deadline - System.nanoTime() > 0; }
-
-    boolean hasOwnStream() { return ownStream != null; }
 
     long nanosUntilDue(ClientStream current, long now) {
         if (granted == null) return Long.MAX_VALUE;
@@ -245,7 +232,6 @@ final class KeptClaim {
     /** Whether this round extends the claim. It does from half way to being due, so that batches form. */
     boolean joinRound(ClientStream current, long now) {
         if (granted == null || isBoundTo(current) && now - halfDue < 0 || isLost()) return false;
-        if (current.isOld() && ownStream == null) openOwnStream(); // the sidecar was rolled back
         planExtension(); // in case this one fails
         return true;
     }
@@ -253,13 +239,6 @@ final class KeptClaim {
     void extend(ClientStream boundTo, long promised) {
         stream = boundTo;
         if (!isLost() && promised - deadline > 0) setDeadline(promised);
-    }
-
-    private boolean isBoundTo(ClientStream current) { return stream == current || ownStream != null; }
-
-    private void openOwnStream() {
-        ownStream = new ClaimEvents(keeper, id);
-        ownStream.start();
     }
 
     private void setDeadline(long next) {

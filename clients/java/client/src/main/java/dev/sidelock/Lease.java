@@ -12,8 +12,7 @@ import java.util.regex.Pattern;
  * outlives an outage of the sidecar or the cluster, and also the death of this process.
  * <p>
  * If a policy allows only a shorter lease, the claim gets the longest one allowed and is renewed, so it outlives only shorter
- * outages. A sidecar without durable claims gives an ordinary one. Both, and each loss, are logged as warnings of the
- * {@link System.Logger} {@code dev.sidelock}.
+ * outages. That, and each loss, is logged as a warning of the {@link System.Logger} {@code dev.sidelock}.
  */
 public final class Lease {
     /** The API's bounds of a durable lease. */
@@ -65,10 +64,6 @@ public final class Lease {
                 lock = client.tryLock(request.durable().with("ttl_ms", ttlMs));
                 break;
             } catch (LockException error) {
-                if (error.code.equals("invalid-request") && error.detail.contains("unknown field")) { // release 30decd0
-                    lock = client.tryLock(request);
-                    break;
-                }
                 ttlMsMax = shorter(ttlMs, error);
             }
         }
@@ -87,12 +82,11 @@ public final class Lease {
     }
 
     private void begin(Duration time, long wantedMs) {
-        if (!lock.isDurable()) Warning.NOT_DURABLE.logOnce(lock);
-        else if (!isSafeFor(Math.min(wantedMs, TTL_MS_MAX))) Warning.SHORT_LEASE.logOnce(lock);
+        if (!isSafeFor(Math.min(wantedMs, TTL_MS_MAX))) Warning.SHORT_LEASE.logOnce(lock);
         guard.lock();
         try {
             end = endAfter(time);
-            isCovered = renewedMs == 0 && lock.isDurable() && wantedMs <= ttlMsMax && isSafeFor(wantedMs);
+            isCovered = renewedMs == 0 && wantedMs <= ttlMsMax && isSafeFor(wantedMs);
             plan();
         } finally {
             guard.unlock();
@@ -119,8 +113,11 @@ public final class Lease {
 
     /**
      * Lets a lock of {@link #tryFor} end after this time from now, which may be sooner than before. Returns false if it has ended.
+     * <p>
+     * During an outage, this logs a warning and returns true, and the renewal is repeated in the background. Until that succeeds, the
+     * lock is certain only until its {@link Lock#deadline}.
      *
-     * @throws LockException if the cluster cannot be reached; the former end stands then
+     * @throws LockException if the sidecar refuses the renewal for good; the former end stands then
      */
     public boolean keepFor(Duration time) {
         if (renewedMs != 0) throw new IllegalStateException("this lease is renewed until its release");
@@ -128,7 +125,7 @@ public final class Lease {
         try {
             if (isOver || end - System.nanoTime() <= 0) return false;
             long next = endAfter(time);
-            renew(Request.millis(time));
+            renewOrPostpone(Request.millis(time));
             end = next;
             plan();
             return true;
@@ -140,9 +137,21 @@ public final class Lease {
         }
     }
 
+    /** ShedLock never extends a lock again after one failure, although half of its lease is left. */
+    private void renewOrPostpone(long wantedMs) {
+        try {
+            renew(wantedMs);
+        } catch (LockException error) {
+            if (!error.isWorthRepeating()) throw error;
+            lock.check();
+            isCovered = false;
+            Outage.warn(error);
+        }
+    }
+
     private void renew(long wantedMs) {
         lock.check();
-        while (lock.isDurable()) {
+        while (true) {
             long ttlMs = Math.min(Math.max(wantedMs, TTL_MS_MIN), ttlMsMax);
             asked = System.nanoTime();
             try {
@@ -158,7 +167,7 @@ public final class Lease {
         }
     }
 
-    private boolean needsRenewal() { return lock.isDurable() && !isCovered && !lock.lost().isDone(); }
+    private boolean needsRenewal() { return !isCovered && !lock.lost().isDone(); }
 
     private void plan() {
         if (timer != null) timer.cancel(false);

@@ -1,16 +1,17 @@
 package dev.sidelock;
 
+import java.io.EOFException;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
 import java.net.SocketAddress;
 import java.net.UnixDomainSocketAddress;
 import java.nio.file.Files;
+import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 
@@ -19,8 +20,6 @@ final class Transport {
     /** What an {@link Answer} has in place of an HTTP status. */
     static final int NOT_SENT = -1, NO_ANSWER = 0;
 
-    /** Keeps the reader of a stream from spinning while the heap is full. */
-    private static final long FAILURE_PAUSE_NANOS = 50_000_000;
     private static final String UNIX = "unix:";
     private static final Pattern HTTP = Pattern.compile("http(?<tls>s)?://(?<host>[^/:@?#\\s]+|\\[[^]/]+])(?::(?<port>\\d{1,5}))?/?");
     /** The connections in use are limited by the {@link WaitQueue}. */
@@ -160,29 +159,35 @@ final class Transport {
         hasAnswered = true;
         if (status < 300) return new Answer(status, text.isEmpty() ? Map.of() : Json.read(text), null);
         var problem = text.startsWith("{") ? Json.read(text) : Map.<String, Object>of();
-        if (problem.get("code") instanceof String) return new Answer(status, null, LockException.of(problem));
+        // The JSON of a gateway can have a code, too.
+        if (problem.get("code") instanceof String && problem.containsKey("retryable")) return new Answer(status, null, LockException.of(problem));
         var error = unreachable("it answered with status " + status + ", but without a problem");
-        return new Answer(status, null, new LockException(error.code, error.detail, status >= 500));
+        return new Answer(status, null, new LockException(error.code, error.detail, status == 429 || status >= 500));
     }
 
-    /** Returns as soon as a stream of Server-Sent Events begins. Has no time limit: a close would end the bound claims. */
-    void openEvents(Connection connection, String path) throws InterruptedException { openEvents(connection, path, ""); }
-
-    /** Each of the headers ends with CRLF. */
-    void openEvents(Connection connection, String path, String headers) throws InterruptedException {
+    /**
+     * Returns as soon as a stream of Server-Sent Events begins. Closes the connection only if that takes too long. Each of the
+     * headers ends with CRLF.
+     */
+    void openEvents(Connection connection, String path, String headers, Duration patience) throws InterruptedException {
         var head = "GET " + path + " HTTP/1.1\r\n" + commonHeaders("text/event-stream") + headers;
+        var hangUp = TimeLimit.after(patience.toNanos(), connection::close);
         try {
             connection.send(head, "");
             int status = connection.status();
             if (status >= 300) throw readAnswer(connection, status).error();
         } catch (IOException | RuntimeException error) {
+            hangUp.cancel();
             Threads.throwIfInterrupted();
             throw unreachable(error);
         }
+        if (hangUp.cancel()) return;
+        connection.close();
+        throw LockException.silent();
     }
 
-    /** Handles the data of each event that is an object, until the stream ends. */
-    static void readEvents(Connection connection, Consumer<Map<String, Object>> handle) throws InterruptedException {
+    /** Handles the data of each event that is an object, until a read fails. Returns that failure. */
+    static IOException readEvents(Connection connection, Consumer<Map<String, Object>> handle) throws InterruptedException {
         try {
             while (true) {
                 var line = connection.bodyLine();
@@ -191,21 +196,13 @@ final class Transport {
             }
         } catch (IOException ended) {
             Threads.throwIfInterrupted();
+            return ended;
         }
     }
 
-    /**
-     * Reads a stream to which claims are bound, and returns only when it has ended: an earlier close would free their locks. A
-     * failure, such as a full heap, can skip an event. The next renewal then reports that loss.
-     */
-    static void readUntilEnd(Connection connection, Consumer<Map<String, Object>> handle) {
-        while (!connection.hasEnded()) {
-            try {
-                readEvents(connection, handle);
-            } catch (InterruptedException | RuntimeException | Error failure) {
-                LockSupport.parkNanos(FAILURE_PAUSE_NANOS);
-            }
-        }
+    /** Silent if the sidecar has closed the stream, as at each restart and after each test. */
+    void warnOfBrokenStream(IOException cause) {
+        if (!(cause instanceof EOFException)) Warning.STREAM_BROKEN.logRarely(url + " (" + cause + ")");
     }
 
     private String commonHeaders(String accept) {

@@ -11,6 +11,7 @@ import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.UnaryOperator;
 import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
@@ -76,13 +77,17 @@ class LeaseTest {
         assertEquals(Sidecar.RETRY.toNanos(), Lease.nanosUntilRenewal(0, 4 * second, 9 * second));
     }
 
-    @Test void a_sidecar_without_durable_claims_gives_an_ordinary_one() throws Exception {
-        try (var relay = new Relay(sent -> sent.replace("\"durable\":", "\"xurable\":"), answer -> answer)) {
-            var lease = Lease.tryFor(relay.client(), request, HOUR).orElseThrow();
+    @Test void an_extension_during_an_outage_is_repeated() throws Exception {
+        var isAway = new AtomicBoolean();
+        try (var relay = new Relay(sent -> sent.startsWith("POST") && isAway.get() ? Relay.refusal(503, "") : sent, answer -> answer)) {
+            var lease = Lease.tryFor(relay.client(), request, Duration.ofSeconds(9)).orElseThrow();
+            isAway.set(true);
             assertTrue(lease.keepFor(HOUR));
-            assertTrue(new Client().tryLock(request).isEmpty());
+            assertTrue(safeFor(lease).toSeconds() < 9);
+            isAway.set(false);
+            awaitRenewal(lease.lock());
+            assertTrue(safeFor(lease).toMinutes() > 50);
             lease.release();
-            new Client().lock(request).release();
         }
     }
 

@@ -1,14 +1,17 @@
 package dev.sidelock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.sidelock.testing.Cluster;
 import java.time.Duration;
+import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
@@ -52,6 +55,38 @@ class ProxyTest {
         };
         try (var relay = new Relay(UnaryOperator.identity(), holdBack); var lock = relay.client().lock(request)) {
             assertTrue(lock.token() > between.get());
+        }
+    }
+
+    @Test void the_429_of_a_proxy_is_an_outage() throws Exception {
+        var bodies = new LinkedBlockingQueue<>(List.of("<html>", "<html>", "{\"code\": \"rate_limited\"}"));
+        try (var relay = new Relay(sent -> sent.startsWith("PUT") && !bodies.isEmpty() ? Relay.refusal(429, bodies.poll()) : sent, it -> it)) {
+            var error = assertThrows(LockException.class, () -> relay.client().tryLock(Request.of(name)));
+            assertTrue(error.code.equals("sidecar-unreachable") && error.retryable, error.getMessage());
+            relay.client().lock(Request.of(name).waitForever()).release();
+            assertTrue(bodies.isEmpty());
+        }
+    }
+
+    @Test void an_address_with_a_path_is_refused() {
+        for (var url : List.of("https://127.0.0.1/team-a", "http://127.0.0.1:1/team-a"))
+            assertEquals("invalid-request", assertThrows(LockException.class, () -> new Client(url)).code);
+    }
+
+    @Test void a_sidecar_without_streams_for_clients_ends_a_wait() throws Exception {
+        try (var relay = new Relay(sent -> sent.replace("/v1/clients/", "/v1/unknown/"), answer -> answer)) {
+            var error = assertThrows(LockException.class, () -> relay.client().lock(Request.of(name).waitForever()));
+            assertEquals("sidecar-unreachable", error.code);
+            assertFalse(error.retryable);
+            assertTrue(error.detail.contains("older than 0.2.0"), error.detail);
+        }
+    }
+
+    @Test void one_stream_that_stays_silent_is_replaced() throws Exception {
+        var streams = new AtomicInteger();
+        try (var relay = new Relay(sent -> sent.contains("/events") && streams.incrementAndGet() == 1 ? null : sent, answer -> answer)) {
+            relay.client().lock(Request.of(name).waitForever()).release();
+            assertEquals(2, streams.get());
         }
     }
 

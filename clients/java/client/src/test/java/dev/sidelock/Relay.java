@@ -5,6 +5,7 @@ import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.net.SocketException;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
@@ -39,6 +40,11 @@ final class Relay implements AutoCloseable {
 
     Client client() { return new Client(url()); }
 
+    /** A response of the proxy itself. Return it in place of a request. */
+    static String refusal(int status, String body) {
+        return "HTTP/1.1 " + status + " Refused\r\nContent-Length: " + body.length() + "\r\n\r\n" + body;
+    }
+
     /** If the change returns null, nothing more passes. */
     private static Void copy(Socket from, Socket to, UnaryOperator<String> change) throws IOException {
         var bytes = new byte[65536];
@@ -47,7 +53,8 @@ final class Relay implements AutoCloseable {
             for (int count; (count = from.getInputStream().read(bytes)) > 0;) {
                 var text = change.apply(new String(bytes, 0, count, StandardCharsets.ISO_8859_1));
                 passes &= text != null;
-                if (passes) to.getOutputStream().write(text.getBytes(StandardCharsets.ISO_8859_1));
+                var target = passes && text.matches("(?s)HTTP/1.1 \\d+ Refused.*") ? from : to;
+                if (passes) target.getOutputStream().write(text.getBytes(StandardCharsets.ISO_8859_1));
             }
         }
         return null;
@@ -55,6 +62,16 @@ final class Relay implements AutoCloseable {
 
     @Override public void close() throws IOException {
         listener.close();
+        cut();
+    }
+
+    /** Ends each connection with an error, as a machine does that has forgotten it. */
+    void reset() throws IOException {
+        for (var socket : sockets) {
+            try {
+                socket.setSoLinger(true, 0);
+            } catch (SocketException closed) { /* has ended before */ }
+        }
         cut();
     }
 

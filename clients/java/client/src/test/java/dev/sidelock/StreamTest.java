@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Arrays;
-import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -16,7 +15,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** Nothing that happens to the thread of a stream closes that stream: neither the client's, nor that of one claim. */
+/** Nothing that happens to the thread of a stream closes that stream. */
 @Timeout(120)
 class StreamTest {
     /** Its parser throws a real {@link Error}, at a point that a test can choose. */
@@ -27,13 +26,9 @@ class StreamTest {
     private final AtomicReference<String> added = new AtomicReference<>("");
     private final AtomicInteger streams = new AtomicInteger();
 
-    @Test void an_error_on_its_thread_leaves_the_stream_open() throws Exception { assertReadsOn(false, this::overflowStack); }
+    @Test void an_error_on_its_thread_leaves_the_stream_open() throws Exception { assertReadsOn(this::overflowStack); }
 
-    @Test void an_interrupt_leaves_the_stream_open() throws Exception { assertReadsOn(false, this::interruptReaders); }
-
-    @Test void an_error_leaves_the_stream_of_one_claim_open() throws Exception { assertReadsOn(true, this::overflowStack); }
-
-    @Test void an_interrupt_leaves_the_stream_of_one_claim_open() throws Exception { assertReadsOn(true, this::interruptReaders); }
+    @Test void an_interrupt_leaves_the_stream_open() throws Exception { assertReadsOn(this::interruptReaders); }
 
     private String overflowStack() {
         assertThrows(StackOverflowError.class, () -> Json.read(TOO_DEEP));
@@ -41,9 +36,8 @@ class StreamTest {
     }
 
     private String interruptReaders() {
-        var readers = List.of(ClientStream.class.getName(), ClaimEvents.class.getName());
         var threads = Thread.getAllStackTraces().entrySet().stream()
-            .filter(it -> Arrays.stream(it.getValue()).anyMatch(frame -> readers.contains(frame.getClassName())))
+            .filter(it -> Arrays.stream(it.getValue()).anyMatch(frame -> frame.getClassName().equals(ClientStream.class.getName())))
             .map(it -> it.getKey())
             .toList();
         assertFalse(threads.isEmpty());
@@ -52,8 +46,8 @@ class StreamTest {
     }
 
     /** The fault returns chunks for the stream. An event follows them that only the stream can bring, and the sidecar knows nothing of. */
-    private void assertReadsOn(boolean isOldSidecar, Threads.Call<String> fault) throws Exception {
-        try (var relay = relay(isOldSidecar)) {
+    private void assertReadsOn(Threads.Call<String> fault) throws Exception {
+        try (var relay = relay()) {
             var lock = relay.client().lock(Request.of(name).ttl(Duration.ofMinutes(5)));
             added.set(fault.run() + chunk("{\"claim_id\":\"" + lock.claimId() + "\",\"state\":\"expired\",\"reason\":\"witness\"}"));
             assertEquals("witness", lock.lost().get(1, TimeUnit.MINUTES).reason);
@@ -62,11 +56,11 @@ class StreamTest {
         }
     }
 
-    private Relay relay(boolean isOldSidecar) throws IOException {
+    private Relay relay() throws IOException {
         return new Relay(
             request -> {
-                if (request.contains(isOldSidecar ? "/events?bind=true" : "/events")) streams.incrementAndGet();
-                return isOldSidecar ? request.replace("/v1/clients/", "/v1/unknown/") : request;
+                if (request.contains("/events")) streams.incrementAndGet();
+                return request;
             },
             answer -> answer.matches("(?s)\\p{XDigit}+\r\n:.*") ? added.getAndSet("") + answer : answer);
     }

@@ -159,9 +159,9 @@ def error_of(status: int, body: bytes) -> LockError:
         return error_of_problem(status, None)
 
 
-def error_of_problem(status: int, problem: object) -> LockError:
+def error_of_problem(status: int, body: object) -> LockError:
     is_outage = status >= 500 or status == 429
-    problem = problem if isinstance(problem, dict) else {}
+    problem: dict[str, Any] = body if isinstance(body, dict) else {}
     code = problem.get("code")
     if not isinstance(code, str) or (is_outage and status != 500 and "retryable" not in problem):  # a proxy's JSON may have a code, too
         return LockError("sidecar-unreachable", f"status {status} without a problem: is this a sidecar?", is_outage)

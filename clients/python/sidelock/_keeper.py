@@ -15,7 +15,7 @@ from ._io import BLOCKING, run
 from ._pool import Pool
 from ._retired import RetiredStreams
 from ._streams import Streams
-from ._threads import Alarm, spawn
+from ._threads import Alarm
 
 BATCH_MAX = 1000  # claim ids in one request
 

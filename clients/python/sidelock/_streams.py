@@ -48,7 +48,9 @@ class Streams:
 
     async def current(self, io: IO) -> Stream:
         """Opens the stream if necessary."""
-        return self._open.get(self._client_id) or await io.call(self._open_stream)
+        if stream := self._open.get(self._client_id):
+            return stream
+        return await io.call(self._open_stream)
 
     def open_client_id(self) -> str | None:
         """The id of the process's stream, if that is open."""

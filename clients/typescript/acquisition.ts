@@ -1,4 +1,5 @@
 /** The requests from a claim to its grant. */
+import type { Reply } from "./answer.js";
 import { traceHeaders } from "./caller.js";
 import { Claim, newId } from "./claim.js";
 import { withdraw } from "./cleanup.js";
@@ -7,39 +8,41 @@ import { LockError, LockLost, NoAnswer } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import type { LockOptions } from "./options.js";
 import { FINAL_CODES, isOutage, Outage } from "./outage.js";
-import { claimPath, RETRY_MS } from "./sidecar.js";
-import { withLinkedAbort } from "./signals.js";
+import type { ClientStream } from "./outcomes.js";
+import { ANSWER_MAX_MS, claimPath, RETRY_MS } from "./sidecar.js";
+import { onAbort, withLinkedAbort } from "./signals.js";
 import { endedTestServers, testServers } from "./test-servers.js";
-import { joinWaiters, type Nesting, queueTimeout } from "./waiters.js";
 
 /** Of one request; the client times a longer wait itself. */
 const WAIT_MAX_MS = 3_600_000;
 /** After the end of the wait, until the sidecar counts as hanging. */
 const SLACK_MS = 10_000;
+/** For a response that does not wait for the lock, until its connection counts as dead. */
+const ACCEPT_MAX_MS = 15_000;
 
 export class Acquisition {
   readonly #keeper: Keeper;
   readonly #fields: Record<string, unknown>;
   readonly #asyncRelease: boolean;
-  readonly #isCandidate: boolean;
-  readonly #nesting: Nesting;
+  readonly #preferences: string[];
   readonly #headers: Record<string, string> | undefined;
   readonly #waitUntil: number;
   readonly #outage = new Outage();
   #signal: AbortSignal | undefined;
   #claim: Claim;
   #waitMs: number;
-  #clientId: string | undefined;
   #mayExist = false;
+  #mayWaitOnStream = false;
   /** In the last attempt. */
   #wasSent = false;
+  /** When the last PUT was sent. */
+  #asked = 0;
 
-  constructor(keeper: Keeper, fields: Record<string, unknown>, options: LockOptions, nesting: Nesting) {
+  constructor(keeper: Keeper, fields: Record<string, unknown>, options: LockOptions) {
     this.#keeper = keeper;
     this.#fields = fields;
-    this.#headers = options.candidate ? { ...traceHeaders(), prefer: "candidate" } : traceHeaders();
-    this.#isCandidate = Boolean(options.candidate);
-    this.#nesting = nesting;
+    this.#headers = traceHeaders();
+    this.#preferences = options.candidate ? ["candidate"] : [];
     this.#signal = options.signal;
     this.#asyncRelease = Boolean(options.asyncRelease);
     this.#claim = new Claim(newId(), Boolean(fields.durable));
@@ -62,13 +65,8 @@ export class Acquisition {
 
   async #run(): Promise<Claim> {
     const { idle } = this.#keeper.renewer;
-    const ticket = this.#waitMs > 0 ? joinWaiters(this.#keeper.sidecar.url, this.#fields, this.#isCandidate, this.#nesting) : undefined;
     idle.pin(this);
     try {
-      if (ticket && !ticket.isAdmitted) {
-        if (!(await ticket.wait(this.#waitMs, this.#signal))) throw queueTimeout();
-        this.#shortenWait();
-      }
       const claim = await this.#repeatAttempts();
       if (!claim.durable && !claim.lost) idle.pin(claim);
       return claim;
@@ -77,7 +75,6 @@ export class Acquisition {
       this.#signal?.throwIfAborted();
       throw this.#forCaller(error);
     } finally {
-      ticket?.leave();
       idle.unpin(this);
     }
   }
@@ -102,63 +99,99 @@ export class Acquisition {
 
   async #attempt(): Promise<Claim> {
     const { sidecar, renewer } = this.#keeper;
-    const [claim, signal, path] = [this.#claim, this.#signal, claimPath(this.#claim.id)];
+    const [claim, signal] = [this.#claim, this.#signal];
     signal?.throwIfAborted();
     this.#wasSent = false;
-    const clientId = (this.#clientId = renewer.clientId ?? (await unlessAborted(renewer.openForClient(), signal)));
-    claim.clientId = clientId;
-    this.#keeper.expect(claim, Number(this.#fields.ttl_ms));
-    this.#mayExist = this.#wasSent = true;
-    const asked = monotonic();
-    const timeoutMs = this.#isLong ? this.#waitMs : Math.max(this.#waitMs, 0) + SLACK_MS;
-    const call = { body: this.#body(), headers: this.#headers, timeoutMs, signal };
-    claim.accept(asked, await sidecar.request("PUT", clientId ? `${path}?client=${clientId}` : path, call));
-    if (!clientId && !claim.durable) await renewer.openForClaim(claim.id);
-    if (claim.isEarly(asked, monotonic())) await this.#refreshDeadline();
+    let reply = await this.#requestOnStream();
+    // A load balancer may have chosen a sidecar without our stream, and any sidecar can serve a durable claim.
+    if (claim.durable && reply.status === 404) reply = await this.#put(undefined, this.#timeoutMs);
+    claim.accept(this.#asked, sidecar.bodyOf(reply));
+    if (claim.isEarly(this.#asked, monotonic())) {
+      await sidecar.gate("deadline").pass({ timeoutMs: ANSWER_MAX_MS, signal }, (timeoutMs) => this.#refreshDeadline(timeoutMs));
+    }
     signal?.throwIfAborted();
     claim.asyncRelease = this.#asyncRelease;
     this.#keeper.keep(claim);
     renewer.catchUp();
-    if (!claim.durable && renewer.clientId !== clientId) renewer.send({ kind: "rebind" });
+    if (!claim.durable && renewer.stream?.clientId !== claim.clientId) renewer.send({ kind: "rebind" });
     return claim;
+  }
+
+  /** The response to the claim, from its connection or from the stream. */
+  async #requestOnStream(): Promise<Reply> {
+    const { sidecar, renewer } = this.#keeper;
+    const signal = this.#signal;
+    let expected: { stream: ClientStream; requestId: string } | undefined;
+    try {
+      const [stream, reply] = await sidecar.gate("claim").pass({ timeoutMs: this.#timeoutMs, signal }, async (timeoutMs) => {
+        const stream = renewer.stream ?? (await unlessAborted(renewer.open(), signal));
+        // The sidecar refuses the preference for a claim with `queue`.
+        if (stream.sendsOutcomes && !this.#fields.queue) expected = { stream, requestId: stream.expect() };
+        else if (this.#waitMs > 0) return [stream, undefined]; // this request blocks, so it must not occupy a turn
+        return [stream, await this.#put(stream, Math.min(timeoutMs, ACCEPT_MAX_MS), expected?.requestId)];
+      });
+      if (!reply) return await this.#put(stream, this.#timeoutMs);
+      if (!expected || reply.status !== 202) return reply;
+      this.#keeper.expectOutcome(this.#claim, Number(this.#fields.ttl_ms));
+      return await stream.outcome(expected.requestId, { timeoutMs: this.#timeoutMs, signal });
+    } catch (error) {
+      this.#mayWaitOnStream ||= expected !== undefined;
+      throw error;
+    } finally {
+      expected?.stream.forget(expected.requestId);
+    }
+  }
+
+  #put(stream: ClientStream | undefined, timeoutMs: number, requestId?: string): Promise<Reply> {
+    const claim = this.#claim;
+    claim.clientId = stream?.clientId;
+    this.#keeper.expect(claim, Number(this.#fields.ttl_ms));
+    this.#shortenWait();
+    const prefer = (requestId ? [...this.#preferences, `stream-outcome=${requestId}`] : this.#preferences).join(", ");
+    const call = { body: this.#body(), headers: prefer ? { ...this.#headers, prefer } : this.#headers, timeoutMs, signal: this.#signal };
+    this.#mayExist = this.#wasSent = true;
+    this.#asked = monotonic();
+    return this.#keeper.sidecar.exchange("PUT", claimPath(claim.id) + (stream ? `?client=${stream.clientId}` : ""), call);
   }
 
   /**
    * The safe time counts from the grant, and after a wait nobody knows when that was. A full sidecar of an earlier release admits
    * only a renewal. For a durable claim that costs a commit, so a read comes first.
    */
-  async #refreshDeadline(): Promise<void> {
+  async #refreshDeadline(timeoutMs: number): Promise<void> {
     const { sidecar } = this.#keeper;
     const [claim, signal, path, asked] = [this.#claim, this.#signal, claimPath(this.#claim.id), monotonic()];
     if (claim.durable) {
       try {
-        claim.accept(asked, await sidecar.request("GET", path, { signal }));
+        claim.accept(asked, await sidecar.request("GET", path, { timeoutMs, signal }));
         if (claim.deadline > asked) return; // else the sidecar has restarted since the grant
       } catch (error) {
         if (error instanceof LockLost) throw error;
       }
     }
-    claim.accept(monotonic(), await sidecar.request("POST", `${path}/renew`, { body: {}, signal }));
+    claim.accept(monotonic(), await sidecar.request("POST", `${path}/renew`, { body: {}, timeoutMs, signal }));
   }
 
   get #isLong(): boolean {
     return this.#waitMs > WAIT_MAX_MS;
   }
 
+  /** Until the response to a PUT is overdue. */
+  get #timeoutMs(): number {
+    return this.#isLong ? this.#waitMs : (this.#waitMs > 0 ? this.#waitMs : 0) + SLACK_MS;
+  }
+
   #body(): Record<string, unknown> {
-    const body = { ...this.#fields };
-    if (this.#waitMs > 0) body.wait_ms = Math.min(this.#waitMs, WAIT_MAX_MS);
-    if (!this.#clientId) return { ...body, app: undefined, implicit_owner: undefined };
-    return this.#isLong ? { ...body, wait_ms: undefined, wait_forever: true } : body;
+    if (this.#isLong) return { ...this.#fields, wait_ms: undefined, wait_forever: true };
+    return this.#waitMs > 0 ? { ...this.#fields, wait_ms: this.#waitMs } : this.#fields;
   }
 
   /** Returns the pause, or throws the error if a repeat is of no use. `existed` is `#mayExist` from before the attempt. */
   async #prepareRepeat(error: LockError, existed: boolean): Promise<number> {
     // A test server does not come back.
     if (error instanceof NoAnswer && !this.#wasSent && endedTestServers.has(this.#keeper.sidecar.url)) throw error;
-    // A sidecar of an earlier release needs a new claim each hour. One without a state directory cannot resume a durable one.
-    const hourIsOver = error.code === "wait-timeout" && this.#isLong && !this.#clientId;
-    if (hourIsOver || (error.code === "claim-conflict" && existed)) {
+    // A sidecar without a state directory cannot resume a durable claim.
+    if (error.code === "claim-conflict" && existed) {
       await this.#replaceClaim();
       return RETRY_MS;
     }
@@ -166,7 +199,7 @@ export class Acquisition {
     const isFinal = FINAL_CODES.includes(error.code) && !this.#claim.durable;
     if (!wasGranted && (isFinal || (!hasEnded && Number(error.problem.status) < 500 && !isOutage(error)))) this.#mayExist = existed;
     const streamIsGone = error instanceof LockLost && error.reason === "not-found" && !wasGranted;
-    if (streamIsGone && this.#clientId) this.#keeper.renewer.retire(this.#clientId);
+    if (streamIsGone && this.#claim.clientId) this.#keeper.renewer.retire(this.#claim.clientId);
     const isStale = streamIsGone || (this.#wasSent && error instanceof NoAnswer && !error.timedOut);
     const pauseMs = isOutage(error) ? this.#outage.pauseMs(error, this.#waitUntil - monotonic(), isStale) : undefined;
     if (pauseMs === undefined) throw error;
@@ -178,13 +211,14 @@ export class Acquisition {
   async #replaceClaim(): Promise<void> {
     await this.#withdraw();
     this.#claim = new Claim(newId(), this.#claim.durable);
-    this.#mayExist = false;
+    this.#mayExist = this.#mayWaitOnStream = false;
   }
 
   /** A DELETE that overtakes the claim uses its id up. */
   async #withdraw(): Promise<void> {
     this.#keeper.forget(this.#claim);
-    if (this.#mayExist) await withdraw(this.#keeper.sidecar, claimPath(this.#claim.id) + (this.#clientId ? "?unused=true" : ""));
+    if (this.#mayWaitOnStream) this.#keeper.renewer.send({ kind: "abandon", claimId: this.#claim.id });
+    if (this.#mayExist) await withdraw(this.#keeper.sidecar, `${claimPath(this.#claim.id)}?unused=true`);
   }
 
   #forCaller(error: unknown): unknown {
@@ -203,7 +237,7 @@ function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Pr
   return new Promise((resolve, reject) => {
     const abort = () => reject(signal?.reason);
     if (signal?.aborted) abort();
-    signal?.addEventListener("abort", abort);
-    void work.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
+    const stopListening = signal && onAbort(signal, abort);
+    void work.then(resolve, reject).finally(stopListening);
   });
 }

@@ -1,9 +1,13 @@
 /** Parses HTTP/1.1 answers (RFC 9112), without I/O. */
 
-/** A whole answer. */
-export interface Answer {
+/** What the sidecar has answered, on a connection or on the stream. */
+export interface Reply {
   status: number;
   text: string;
+}
+
+/** A whole answer. */
+export interface Answer extends Reply {
   /** Whether the connection can carry another request. */
   keepsConnection: boolean;
 }

@@ -8,12 +8,10 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { WatchedPromise } from "./awaited.js";
 import { isInCallback } from "./caller.js";
 import { type Claim, newId } from "./claim.js";
-import { clearTimeout, monotonic, setTimeout } from "./clock.js";
+import { clearTimeout, monotonic, setTimeout, TIMER_MAX_MS } from "./clock.js";
 import { LockError } from "./errors.js";
 import type { Keeper } from "./keeper.js";
 import type { LockOptions } from "./options.js";
-import { TIMER_MAX_MS } from "./sidecar.js";
-import type { Nesting } from "./waiters.js";
 
 const current = new AsyncLocalStorage<Block>();
 
@@ -50,18 +48,6 @@ export class Block {
       block.#isNested = true;
       block.onNested?.();
     });
-  }
-
-  /** For a call that has no block of its own. */
-  static get nestingOfCaller(): Nesting {
-    const outer = current.getStore();
-    return outer && outer.#held ? "in block" : "none";
-  }
-
-  /** Known after `open`. */
-  get nesting(): Nesting {
-    if (!this.#outer) return "none";
-    return this.#outer.#heir === this ? "nested" : "in block";
   }
 
   get enclosesCaller(): boolean {

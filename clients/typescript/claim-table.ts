@@ -18,9 +18,12 @@ export interface Row {
   id: string;
   /** Above 0. */
   leaseMs: number;
-  /** At the time of the write; 0 while the claim waits. */
+  /** At the time of the write; 0 or `AWAITS_OUTCOME` while the claim waits. */
   safeForMs: number;
 }
+
+/** The grant will come on the stream, where the renewer sees it first. Until then, the claim needs no renewal. */
+export const AWAITS_OUTCOME = -1;
 
 const startOf = (row: number): number => 1 + row * ROW_WORDS;
 const rowsOf = (words: Int32Array): number => (words.length - 1) / ROW_WORDS;

@@ -1,6 +1,5 @@
 /** The entry to all functions of the package. */
 import { Acquisition } from "./acquisition.js";
-import { Block } from "./blocks.js";
 import { type Callee, holderInfo } from "./caller.js";
 import { Claim } from "./claim.js";
 import { Election } from "./election.js";
@@ -112,7 +111,7 @@ export class Client {
    * 5 seconds. A call from outside the work waits for that.
    */
   async release(claimId: string): Promise<void> {
-    await (Lock.ofBlock(claimId)?.giveUp("released") ?? this.#keeper.sidecar.insist("DELETE", claimPath(claimId)));
+    await (Lock.ofBlock(claimId)?.giveUp("released") ?? this.#keeper.sidecar.release(claimPath(claimId)));
   }
 
   /** Who holds the lock now, and how many wait. The read is linearizable. */
@@ -158,7 +157,7 @@ export class Client {
     checkOptions(options);
     if (options.reentrant) throw new LockError("invalid-request", "only withLock can be reentrant");
     const fields = this.#fields(locks, options, callee);
-    return new Lock(this.#keeper, await new Acquisition(this.#keeper, fields, options, Block.nestingOfCaller).run());
+    return new Lock(this.#keeper, await new Acquisition(this.#keeper, fields, options).run());
   }
 
   /** Not async: the app must get the very promise of `runLocked`. */

@@ -16,6 +16,9 @@ export const clearTimeout = real("clearTimeout");
 export const setImmediate = real("setImmediate");
 export const clearImmediate = real("clearImmediate");
 
+/** `setTimeout` fires at once for a longer time. */
+export const TIMER_MAX_MS = 2 ** 31 - 1;
+
 /** The real `performance.now()`. A fake hides the method of the prototype. */
 export const monotonic: () => number = (Object.getPrototypeOf(performance).now ?? performance.now).bind(performance);
 

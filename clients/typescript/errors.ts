@@ -185,12 +185,15 @@ export const isRetryable = (error: unknown): boolean => error instanceof LockErr
 /** @internal */
 export function errorOf(status: number, body: string): LockError {
   type Problem = { code: string; detail?: string; state?: string; reason?: string; retryable?: boolean; retry_after_ms?: number };
+  const isOutage = status >= 500 || status === 429;
   let problem: Problem;
   try {
     problem = JSON.parse(body);
-    if (typeof problem.code !== "string") throw new TypeError("no code");
+    // The JSON of a proxy may have a code, too.
+    const isFromProxy = isOutage && status !== 500 && problem.retryable === undefined;
+    if (typeof problem.code !== "string" || isFromProxy) throw new TypeError("not a problem");
   } catch {
-    return new LockError("sidecar-unreachable", `status ${status} without a problem: is this a sidecar?`, status >= 500);
+    return new LockError("sidecar-unreachable", `status ${status} without a problem: is this a sidecar?`, isOutage);
   }
   const { code, detail, state, reason, retryable, retry_after_ms } = problem;
   if (code === "claim-lost" || code === "not-found") return new LockLost(reason ?? state ?? code, problem);

@@ -1,73 +1,57 @@
-/** A queue inside the process, for requests that would take too many connections. */
-import { clearTimeout, setTimeout } from "./clock.js";
-import { TIMER_MAX_MS } from "./sidecar.js";
+/** Limits the connections for one kind of short request. */
+import { monotonic } from "./clock.js";
+import { type Bounds, GRACE_MS, watch } from "./watch.js";
 
-/** Admits callers in the order of their arrival. */
+/** Requests take turns in the order of their arrival. */
 export class Gate {
-  readonly #hasRoom: (inside: number) => boolean;
+  readonly #url: string;
+  readonly #limit: () => number;
   readonly #queue = new Set<() => void>();
   #inside = 0;
 
-  constructor(hasRoom: (inside: number) => boolean) {
-    this.#hasRoom = hasRoom;
+  constructor(url: string, limit: () => number) {
+    this.#url = url;
+    this.#limit = limit;
   }
 
-  get inside(): number {
-    return this.#inside;
+  /** Calls `send` in its turn, with the rest of the timeout. Without a queue, that happens before this returns. */
+  async pass<T>(bounds: Bounds, send: (timeoutMs: number) => Promise<T>): Promise<T> {
+    let { timeoutMs } = bounds;
+    if (!this.#queue.size && this.#inside < this.#limit()) {
+      this.#inside += 1;
+    } else {
+      const until = monotonic() + timeoutMs;
+      await this.#turn(bounds);
+      timeoutMs = Math.max(Math.round(until - monotonic()), Math.min(timeoutMs, GRACE_MS));
+    }
+    try {
+      return await send(timeoutMs);
+    } finally {
+      this.#inside -= 1;
+      this.#advance();
+    }
   }
 
-  get hasRoom(): boolean {
-    return this.#hasRoom(this.#inside);
+  #turn(bounds: Bounds): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const stopWatching = watch(this.#url, bounds, (reason) => {
+        this.#queue.delete(admit);
+        reject(reason);
+      });
+      const admit = () => {
+        stopWatching();
+        resolve();
+      };
+      this.#queue.add(admit);
+    });
   }
 
-  /** Calls `admit` when there is room. Call the result once to leave, whether admitted or not. */
-  join(admit: () => void): () => void {
-    this.#queue.add(admit);
-    this.advance();
-    return () => {
-      if (!this.#queue.delete(admit)) this.#inside -= 1;
-      this.advance();
-    };
-  }
-
-  advance(): void {
+  #advance(): void {
     for (const admit of this.#queue) {
-      if (!this.hasRoom) return;
+      if (this.#inside >= this.#limit()) return;
       this.#queue.delete(admit);
       this.#inside += 1;
       admit();
     }
-  }
-}
-
-/** One caller's place at a gate. */
-export class Ticket {
-  readonly leave: () => void;
-  #isAdmitted = false;
-  #wake: (() => void) | undefined;
-
-  constructor(join: Gate["join"]) {
-    this.leave = join(() => {
-      this.#isAdmitted = true;
-      this.#wake?.();
-    });
-  }
-
-  get isAdmitted(): boolean {
-    return this.#isAdmitted;
-  }
-
-  /** Resolves with false if the time is over, or the signal is aborted, before the caller is admitted. */
-  async wait(ms: number, signal?: AbortSignal): Promise<boolean> {
-    if (this.#isAdmitted || signal?.aborted) return this.#isAdmitted;
-    return new Promise((resolve) => {
-      const wake = (this.#wake = () => {
-        clearTimeout(timer);
-        signal?.removeEventListener("abort", wake);
-        resolve(this.#isAdmitted);
-      });
-      const timer = ms > TIMER_MAX_MS ? undefined : setTimeout(wake, ms);
-      signal?.addEventListener("abort", wake);
-    });
   }
 }

@@ -1,5 +1,6 @@
 /** Keeps the claims of a process: has them renewed, watches their deadlines, and reports losses. */
 import type { Claim } from "./claim.js";
+import { AWAITS_OUTCOME } from "./claim-table.js";
 import { clearTimeout, monotonic, setImmediate, setTimeout } from "./clock.js";
 import { LockLost } from "./errors.js";
 import { RenewerLink } from "./renewer-link.js";
@@ -8,14 +9,17 @@ import { type Credentials, delayUntil, Sidecar } from "./sidecar.js";
 
 /** Only the grant shows the lease, which a policy may set. Until then, a claim is renewed as if its lease were at most this. */
 const ASSUMED_LEASE_MS = 3_000;
+const assumedLeaseMs = (ttlMs: number): number => (ttlMs > 0 ? Math.min(ttlMs, ASSUMED_LEASE_MS) : ASSUMED_LEASE_MS);
 
 const keepers = new Map<string, Keeper>();
 
 /** All clients of a sidecar share one keeper, with its connections. */
 export function keeperOf(url: string, credentials: Credentials = {}): Keeper {
   const key = JSON.stringify([url, credentials.tokenFile || "", credentials.apiToken || "", credentials.caFile || ""]);
-  const keeper = keepers.get(key) ?? new Keeper(new Sidecar(url, credentials));
-  keepers.set(key, keeper);
+  let keeper = keepers.get(key);
+  if (keeper) return keeper;
+  keepers.set(key, (keeper = new Keeper(new Sidecar(url, credentials))));
+  if (keeper.sidecar.ignoresPath) process.emitWarning(`the path in the sidecar's address ${url} is ignored: remove it`, "SidelockWarning");
   return keeper;
 }
 
@@ -30,7 +34,7 @@ export class Keeper {
     this.renewer = new RenewerLink(sidecar, {
       extended: (claimId, asked, safeForMs) => this.#bound.get(claimId)?.extend(asked, safeForMs),
       ended: (claimId, lost) => this.#ended(claimId, lost),
-      retired: (clientId) => this.#retired.add(clientId, this.#bound.values()),
+      retired: (stream) => this.#retired.add(stream, this.#bound.values()),
     });
     this.#retired = new RetiredStreams(this.renewer, (claim) => this.#bound.has(claim.id));
   }
@@ -40,7 +44,12 @@ export class Keeper {
     if (claim.durable) return;
     this.#bound.set(claim.id, claim);
     this.#retired.expect(claim);
-    this.renewer.table.set({ id: claim.id, leaseMs: ttlMs > 0 ? Math.min(ttlMs, ASSUMED_LEASE_MS) : ASSUMED_LEASE_MS, safeForMs: 0 });
+    this.renewer.table.set({ id: claim.id, leaseMs: assumedLeaseMs(ttlMs), safeForMs: 0 });
+  }
+
+  /** Call this after a 202, so that a resting waiter costs the sidecar no renewals. */
+  expectOutcome(claim: Claim, ttlMs: number): void {
+    if (this.#bound.has(claim.id)) this.renewer.table.set({ id: claim.id, leaseMs: assumedLeaseMs(ttlMs), safeForMs: AWAITS_OUTCOME });
   }
 
   /** Watches the deadline, and has it extended unless the claim is durable. */
@@ -62,14 +71,14 @@ export class Keeper {
   abandon(claim: Claim): void {
     if (claim.durable) return;
     this.renewer.idle.keepFor(claim.leaseMs);
-    this.renewer.send({ kind: "abandon", claimId: claim.id, leaseMs: claim.leaseMs });
+    this.renewer.send({ kind: "abandon", claimId: claim.id });
   }
 
   lose(claim: Claim, lost: LockLost): void {
     if (claim.lost || claim.released) return;
     this.forget(claim);
     claim.report(lost);
-    // `not-found` can come from a new sidecar, while the old one still has the claim, perhaps with a stream of its own.
+    // `not-found` can come from a new sidecar, while the old one still has the claim.
     if (lost.reason === "deadline-passed" || lost.reason === "not-found") this.abandon(claim);
     this.renewer.idle.unpin(claim);
   }

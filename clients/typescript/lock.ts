@@ -273,8 +273,7 @@ export class Lock {
     try {
       // The sidecar may not know of the loss, and would count a release.
       if (claim.lost) await cleanUp(sidecar, path, { prefer: "lost" });
-      else await sidecar.insist("DELETE", renewer.clientId ? `${path}?client=${renewer.clientId}` : path, { headers });
-      if (!renewer.clientId) renewer.send({ kind: "close", streamId: claim.id }); // the claim may have a stream of its own
+      else await sidecar.release(renewer.stream ? `${path}?client=${renewer.stream.clientId}` : path, headers);
     } catch (error) {
       if (error instanceof LockLost) throw (this.#lateLoss = error);
       this.#released = undefined;

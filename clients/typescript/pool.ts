@@ -4,10 +4,16 @@ import { type Answer, AnswerReader } from "./answer.js";
 import { clearTimeout, setTimeout } from "./clock.js";
 import type { TlsConnector } from "./tls.js";
 
-/** waiters.ts limits the busy connections. */
 const IDLE_MAX = 64;
 /** A pool closes its connections if nobody has used it for so long, or at most twice that. */
 const UNUSED_MS = 10_000;
+/** After this silence, Node has the kernel send ten probes, one each second. So a dead peer shows after 20 s. */
+const KEEP_ALIVE_IDLE_MS = 10_000;
+
+/** For requests and for streams. Throws LockError if the CA file is invalid. */
+export function openSocket(address: NetConnectOpts, tls: TlsConnector | undefined): Socket {
+  return (tls?.connect(address) ?? connect(address)).setNoDelay().setKeepAlive(true, KEEP_ALIVE_IDLE_MS);
+}
 
 /** The connection has failed before the end of the answer. */
 export class Broken extends Error {
@@ -35,9 +41,8 @@ export class Connection {
   #wasUsed = false;
 
   constructor(address: NetConnectOpts, tls: TlsConnector | undefined) {
-    this.#socket = (tls?.connect(address) ?? connect(address))
-      .setNoDelay()
-      .setKeepAlive(true, 1000)
+    this.#socket = openSocket(address, tls)
+      .unref() // until its first request
       .on("data", (bytes) => this.#read(bytes))
       .on("end", () => this.#end())
       .on("error", (error) => {
@@ -102,6 +107,7 @@ export class Pool {
   readonly #tls: TlsConnector | undefined;
   readonly #idle: Connection[] = [];
   #wasUsed = false;
+  #isReserved = false;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(address: NetConnectOpts, tls?: TlsConnector) {
@@ -122,6 +128,12 @@ export class Pool {
     this.#timer ??= setTimeout(() => this.#closeIfUnused(), UNUSED_MS).unref();
   }
 
+  /** Opens a connection ahead of its use, and from now on keeps unused ones. */
+  reserve(): void {
+    this.#isReserved = true;
+    this.giveBack(this.take());
+  }
+
   closeIdle(): void {
     clearTimeout(this.#timer);
     this.#timer = undefined;
@@ -129,6 +141,7 @@ export class Pool {
   }
 
   #closeIfUnused(): void {
+    if (this.#isReserved) return;
     if (!this.#wasUsed) return this.closeIdle();
     this.#wasUsed = false;
     this.#timer?.refresh();

@@ -1,10 +1,8 @@
 /** Reads and follows locks without claiming them. */
 import { sleep } from "./clock.js";
 import { isRetryable } from "./errors.js";
-import { eventsOf, type Sidecar } from "./sidecar.js";
+import { breakCause, eventsOf, type Sidecar } from "./sidecar.js";
 
-/** The sidecar sends a comment every 5 seconds. */
-const SILENCE_MAX_MS = 15_000;
 const RECONNECT_MS = 200;
 
 /** A claim that holds a lock. */
@@ -63,10 +61,10 @@ export async function* follow(sidecar: Sidecar, name: string, signal?: AbortSign
     });
     if (!stream) continue;
     const close = () => stream.destroy();
-    stream.setTimeout(SILENCE_MAX_MS, close);
     signal?.addEventListener("abort", close);
     try {
       for await (const { holders } of eventsOf<LockAnswer>(stream)) if (holders) yield holders;
+      if (!signal?.aborted) sidecar.warnOfBreak(breakCause(stream));
     } finally {
       signal?.removeEventListener("abort", close);
       close();

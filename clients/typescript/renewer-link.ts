@@ -2,8 +2,9 @@
 import { MessageChannel, type MessagePort, receiveMessageOnPort, type Worker } from "node:worker_threads";
 import { TableWriter } from "./claim-table.js";
 import { monotonic } from "./clock.js";
-import { fromPlain, LockLost } from "./errors.js";
+import { fromPlain, LockLost, NoAnswer } from "./errors.js";
 import { IdleWatch } from "./idle.js";
+import { ClientStream } from "./outcomes.js";
 import { type Command, Renewer, type Report } from "./renewer.js";
 import { Sidecar } from "./sidecar.js";
 import { RenewalThread, type ThreadUser } from "./thread.js";
@@ -12,13 +13,13 @@ import type { Attachment, Envelope } from "./worker.js";
 interface Listener {
   extended(claimId: string, asked: number, safeForMs: number): void;
   ended(claimId: string, lost: LockLost): void;
-  retired(clientId: string): void;
+  retired(stream: ClientStream): void;
 }
 
+/** All calls that need a stream share one request for it. */
 interface Opening {
-  command: Command;
-  resolve(clientId: string | undefined): void;
-  reject(error: Error): void;
+  done: Promise<void>;
+  settle(error: Error | undefined): void;
 }
 
 /** The renewer starts with the first stream, and ends when `idle` says so. */
@@ -28,9 +29,10 @@ export class RenewerLink implements ThreadUser {
   table = this.#newTable();
   readonly #sidecar: Sidecar;
   readonly #listener: Listener;
-  readonly #openings = new Map<number, Opening>();
-  #calls = 0;
-  #clientId: string | undefined;
+  /** By client id, with the retired ones. */
+  readonly #streams = new Map<string, ClientStream>();
+  #stream: ClientStream | undefined;
+  #opening: Opening | undefined;
   #thread: RenewalThread | undefined;
   /** One of these two, after the start. */
   #port: MessagePort | undefined;
@@ -41,28 +43,29 @@ export class RenewerLink implements ThreadUser {
     this.#listener = listener;
   }
 
-  /** The id of the process's stream, if that is open. */
-  get clientId(): string | undefined {
-    return this.#clientId;
+  /** The stream for new claims, if that is open. */
+  get stream(): ClientStream | undefined {
+    return this.#stream;
   }
 
-  /**
-   * Resolves with the id of the stream, or with undefined if the sidecar has no such streams. The renewer runs by then, so the
-   * app may block its event loop from the first grant on.
-   */
-  openForClient(): Promise<string | undefined> {
-    return this.#open(undefined);
-  }
-
-  async openForClaim(claimId: string): Promise<void> {
-    await this.#open(claimId);
+  /** Resolves with `stream`. The renewer runs by then, so the app may block its event loop from the first grant on. */
+  async open(): Promise<ClientStream> {
+    this.#thread ??= RenewalThread.join(this);
+    await (this.#opening ?? this.#beginOpening()).done;
+    if (!this.#stream) throw new NoAnswer(this.#sidecar.url, "the event stream has ended");
+    return this.#stream;
   }
 
   /** A sidecar does not know this stream. */
   retire(clientId: string): void {
-    if (this.#clientId === clientId) this.#clientId = undefined;
+    if (this.#stream?.clientId === clientId) this.#stream = undefined;
     this.#sidecar.closeIdle(); // they may lead to another sidecar than new connections do
     this.send({ kind: "retire", clientId });
+  }
+
+  close(clientId: string): void {
+    this.#endStream(clientId);
+    this.send({ kind: "close", clientId });
   }
 
   send(command: Command): void {
@@ -93,21 +96,31 @@ export class RenewerLink implements ThreadUser {
     const thread = this.#thread;
     this.#port?.removeAllListeners("message").close();
     this.#inLoop?.stop();
-    this.#thread = this.#port = this.#inLoop = this.#clientId = undefined;
-    this.#openings.clear();
+    this.#thread = this.#port = this.#inLoop = this.#opening = undefined;
+    this.#endStreams();
     this.table = this.#newTable();
     this.#sidecar.closeIdle();
     await thread?.leave(this);
   }
 
-  #open(claimId: string | undefined): Promise<string | undefined> {
-    this.#thread ??= RenewalThread.join(this);
-    return new Promise((resolve, reject) => {
-      const command: Command = { kind: "open", call: (this.#calls += 1), claimId };
-      this.#openings.set(command.call, { command, resolve, reject });
-      this.#port?.ref();
-      this.send(command);
-    });
+  #beginOpening(): Opening {
+    let settle: Opening["settle"] = () => {};
+    const done = new Promise<void>((resolve, reject) => (settle = (error) => (error ? reject(error) : resolve())));
+    this.#opening = { done, settle };
+    this.#port?.ref();
+    this.send({ kind: "open" });
+    return this.#opening;
+  }
+
+  /** The calls that wait on this stream repeat their requests. */
+  #endStream(clientId: string): void {
+    if (this.#stream?.clientId === clientId) this.#stream = undefined;
+    this.#streams.get(clientId)?.end();
+    this.#streams.delete(clientId);
+  }
+
+  #endStreams(): void {
+    for (const clientId of this.#streams.keys()) this.#endStream(clientId);
   }
 
   #renewInThread(worker: Worker): void {
@@ -115,44 +128,54 @@ export class RenewerLink implements ThreadUser {
     const { url, credentials } = this.#sidecar;
     worker.postMessage({ url, credentials, port: port2 } satisfies Attachment, [port2]);
     this.#port = port1.on("message", (report) => this.#receive(report));
-    for (const { command } of this.#openings.values()) this.send(command);
+    if (this.#opening) this.send({ kind: "open" });
   }
 
   /** The app can block these renewals, so the sidecar must not require them. Also takes over from a thread that has ended. */
   #renewInLoop(): void {
     this.catchUp();
     this.#port?.close();
-    this.#port = this.#clientId = undefined;
+    this.#port = undefined;
+    this.#endStreams();
     const ownSidecar = new Sidecar(this.#sidecar.url, this.#sidecar.credentials); // `stayWith` must not affect the app's requests
     const renewer: Renewer = new Renewer(ownSidecar, false, (report) => this.#inLoop === renewer && this.#receive(report));
     this.#inLoop = renewer;
     this.send({ kind: "scan", words: this.table.words });
     this.send({ kind: "rebind" });
-    for (const { command } of this.#openings.values()) this.send(command);
+    if (this.#opening) this.send({ kind: "open" });
   }
 
   #receive(report: Report): void {
     switch (report.kind) {
-      case "stream":
-        this.#clientId = report.clientId;
+      case "outcome":
+        this.#streams.get(report.clientId)?.deliver(report.requestId, report);
         break;
-      case "retired":
+      case "stream":
+        this.#stream = new ClientStream(this.#sidecar.url, report.clientId, report.sendsOutcomes);
+        this.#streams.set(report.clientId, this.#stream);
+        break;
+      case "retired": {
+        const stream = this.#streams.get(report.clientId);
+        if (stream === this.#stream) this.#stream = undefined;
         this.#sidecar.closeIdle();
-        this.#listener.retired(report.clientId);
+        if (stream) this.#listener.retired(stream);
+        break;
+      }
+      case "broke":
+        this.#endStream(report.clientId);
+        this.#sidecar.closeIdle(); // they may be dead too
+        this.#sidecar.warnOfBreak(report.cause);
         break;
       case "extended":
         for (const [claimId, safeForMs] of Object.entries(report.safeForMs)) this.#listener.extended(claimId, report.asked, safeForMs);
         break;
       case "ended":
-        this.#listener.ended(report.claimId, new LockLost(report.reason, report.problem));
+        this.#listener.ended(report.claimId, new LockLost(report.reason));
         break;
-      case "opened": {
-        const opening = this.#openings.get(report.call);
-        this.#openings.delete(report.call);
-        if (!this.#openings.size) this.#port?.unref(); // the timers of held locks keep the process alive
-        if (report.error) opening?.reject(fromPlain(report.error));
-        else opening?.resolve(report.clientId);
-      }
+      case "opened":
+        this.#port?.unref(); // the timers of held locks and of waits keep the process alive
+        this.#opening?.settle(report.error && fromPlain(report.error));
+        this.#opening = undefined;
     }
   }
 }

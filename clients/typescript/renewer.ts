@@ -2,12 +2,12 @@
  * Owns the streams to one sidecar, renews the claims of a table, and binds them again after a restart. Runs in a worker
  * thread if there is one, so it shares nothing with the app but the table, commands and reports.
  */
-import { type ClaimAnswer, endReason } from "./claim.js";
-import { type Row, TableReader } from "./claim-table.js";
+import type { Reply } from "./answer.js";
+import { AWAITS_OUTCOME, type Row, TableReader } from "./claim-table.js";
 import { clearTimeout, monotonic, setTimeout } from "./clock.js";
 import { LockLost, type PlainError, toPlain } from "./errors.js";
-import { claimPath, delayUntil, RETRY_MS, type Sidecar } from "./sidecar.js";
-import { Streams } from "./streams.js";
+import { delayUntil, RETRY_MS, type Sidecar } from "./sidecar.js";
+import { type Outcome, Streams } from "./streams.js";
 
 /** Claim ids in one request. */
 const BATCH_MAX = 1000;
@@ -16,20 +16,24 @@ const SCAN_DELAY_MS = 50;
 
 export type Command =
   | { kind: "scan"; words: Int32Array }
-  /** Opens the stream of the claim, or else that of the client, and reports `opened`. */
-  | { kind: "open"; call: number; claimId?: string }
-  | { kind: "close"; streamId: string }
+  /** Opens the stream unless it is open, and reports `opened`. */
+  | { kind: "open" }
+  | { kind: "close"; clientId: string }
   | { kind: "retire"; clientId: string }
   | { kind: "rebind" }
-  | { kind: "abandon"; claimId: string; leaseMs: number };
+  /** Lets a granted claim end with its lease, and cancels the wait for an outcome. */
+  | { kind: "abandon"; claimId: string };
 
 export type Report =
-  | { kind: "opened"; call: number; clientId?: string; error?: PlainError }
-  | { kind: "stream"; clientId: string | undefined }
+  | { kind: "opened"; error?: PlainError }
+  | { kind: "stream"; clientId: string; sendsOutcomes: boolean }
   /** The stream stays open until a `close`. */
   | { kind: "retired"; clientId: string }
+  | { kind: "broke"; clientId: string; cause: string }
+  /** The body is text, which passes between threads faster than objects. */
+  | ({ kind: "outcome"; clientId: string; requestId: string } & Reply)
   | { kind: "extended"; asked: number; safeForMs: Record<string, number> }
-  | { kind: "ended"; claimId: string; reason: string; problem?: Record<string, unknown> };
+  | { kind: "ended"; claimId: string; reason: string };
 
 interface Renewal {
   safe_for_ms?: Record<string, number>;
@@ -45,6 +49,9 @@ class Schedule {
   due = Infinity;
   ripe = Infinity;
   #deadline = 0;
+  #awaitsOutcome = false;
+  /** The app may report its 202 only after the stream has brought the grant. */
+  #hasOutcome = false;
 
   constructor(id: string) {
     this.id = id;
@@ -54,18 +61,29 @@ class Schedule {
     return this.#deadline > 0;
   }
 
+  get needsRenewals(): boolean {
+    return !this.hasEnded && (!this.#awaitsOutcome || this.#hasOutcome);
+  }
+
   /** Never puts a renewal off. */
   update({ leaseMs, safeForMs }: Row): void {
     const { due, ripe } = this;
     this.leaseMs = leaseMs;
+    this.#awaitsOutcome = safeForMs === AWAITS_OUTCOME;
     this.extend(monotonic(), safeForMs);
     this.plan();
     this.due = Math.min(this.due, due);
     this.ripe = Math.min(this.ripe, ripe);
   }
 
+  /** The stream has brought the grant. If the app has not read it yet, a renewal finds out how long the lease is. */
+  noteGrant(): void {
+    this.#hasOutcome = true;
+    if (!this.isGranted) this.ripe = this.due = 0;
+  }
+
   extend(asked: number, safeForMs = 0): void {
-    if (safeForMs) this.#deadline = Math.max(this.#deadline, asked + safeForMs);
+    if (safeForMs > 0) this.#deadline = Math.max(this.#deadline, asked + safeForMs);
   }
 
   plan(): void {
@@ -83,6 +101,8 @@ export class Renewer {
   readonly #table = new TableReader();
   /** By the row of the table. */
   readonly #schedules = new Map<number, Schedule>();
+  /** The claims whose grant has come on a stream, until `#noteGrants`. */
+  readonly #granted = new Set<string>();
   #abandoned: string[] = [];
   #timer: NodeJS.Timeout | undefined;
   #due = Infinity;
@@ -94,10 +114,11 @@ export class Renewer {
     this.#sidecar = sidecar;
     this.#report = report;
     this.#streams = new Streams(sidecar, requireRenewals, {
-      changed: (clientId) => report({ kind: "stream", clientId }),
-      retired: (clientId) => report({ kind: "retired", clientId }),
+      opened: (clientId, sendsOutcomes) => report({ kind: "stream", clientId, sendsOutcomes }),
+      retired: (clientId) => this.#replaceStream({ kind: "retired", clientId }),
+      broke: (clientId, cause) => this.#replaceStream({ kind: "broke", clientId, cause }),
       ended: (claimId, reason) => report({ kind: "ended", claimId, reason }),
-      rebind: () => this.#rebind(),
+      outcome: (clientId, outcome) => this.#passOn(clientId, outcome),
     });
   }
 
@@ -106,15 +127,16 @@ export class Renewer {
       case "scan":
         return this.#scanSoon(command.words);
       case "open":
-        return void this.#open(command.call, command.claimId);
+        return void this.#open();
       case "close":
-        return this.#streams.close(command.streamId);
+        return this.#streams.close(command.clientId);
       case "retire":
         return this.#streams.retire(command.clientId);
       case "rebind":
         return this.#rebind();
       case "abandon":
-        return this.#abandon(command.claimId, command.leaseMs);
+        this.#abandoned.push(command.claimId);
+        return this.#renewBy(0);
     }
   }
 
@@ -126,13 +148,32 @@ export class Renewer {
     this.#sidecar.closeIdle();
   }
 
-  async #open(call: number, claimId: string | undefined): Promise<void> {
-    try {
-      if (claimId) await this.#streams.openForClaim(claimId);
-      this.#report({ kind: "opened", call, clientId: claimId ? undefined : await this.#streams.openForClient() });
-    } catch (error) {
-      this.#report({ kind: "opened", call, error: toPlain(error) });
+  async #open(): Promise<void> {
+    const error = await this.#streams.open().then(() => undefined, toPlain);
+    this.#report({ kind: "opened", error });
+  }
+
+  #replaceStream(report: Report): void {
+    this.#report(report);
+    this.#rebind();
+  }
+
+  #passOn(clientId: string, { request_id: requestId, status, body = {} }: Outcome): void {
+    this.#report({ kind: "outcome", clientId, requestId, status, text: JSON.stringify(body) });
+    if (status >= 300 || !body?.claim_id) return;
+    if (!this.#granted.size) setTimeout(() => this.#noteGrants(), SCAN_DELAY_MS).unref();
+    this.#granted.add(body.claim_id);
+  }
+
+  /** The lease begins with the grant, which a busy event loop reads much later. */
+  #noteGrants(): void {
+    this.#scan();
+    for (const claim of this.#schedules.values()) {
+      if (!this.#granted.has(claim.id)) continue;
+      claim.noteGrant();
+      this.#renewBy(claim.due);
     }
+    this.#granted.clear();
   }
 
   #scanSoon(words: Int32Array): void {
@@ -154,21 +195,12 @@ export class Renewer {
       const schedule = known?.id === claim.id ? known : new Schedule(claim.id);
       this.#schedules.set(row, schedule);
       schedule.update(claim);
-      this.#renewBy(schedule.due);
+      if (schedule.needsRenewals) this.#renewBy(schedule.due);
     }
   }
 
   #live(): Schedule[] {
-    return [...this.#schedules.values()].filter((claim) => !claim.hasEnded);
-  }
-
-  #abandon(claimId: string, leaseMs: number): void {
-    if (this.#streams.isOpen(claimId)) {
-      setTimeout(() => this.#streams.close(claimId), leaseMs).unref();
-    } else {
-      this.#abandoned.push(claimId);
-      this.#renewBy(0);
-    }
+    return [...this.#schedules.values()].filter((claim) => claim.needsRenewals);
   }
 
   /** Makes all claims due, because their stream has broken. */
@@ -208,16 +240,13 @@ export class Renewer {
 
   async #renew(claims: Schedule[]): Promise<void> {
     const [granted, waiting] = [claims.filter((claim) => claim.isGranted), claims.filter((claim) => !claim.isGranted)];
-    const clientId = granted.length ? await this.#streams.openForClient() : this.#streams.clientId;
-    if (!clientId) {
-      for (const claim of granted) await this.#renewAlone(claim);
-      return;
-    }
+    const clientId = granted.length ? await this.#streams.open() : this.#streams.clientId;
+    if (!clientId) return;
     await this.#renewAll(clientId, granted, true);
     const abandon = this.#abandoned.slice(0, BATCH_MAX);
     if (abandon.length) await this.#send(clientId, { abandon });
     this.#abandoned.splice(0, abandon.length);
-    // The lease begins with the grant, which a busy event loop reads much later.
+    // These may have a grant that the app has not read yet.
     await this.#renewAll(clientId, waiting, false);
   }
 
@@ -245,29 +274,8 @@ export class Renewer {
     }
   }
 
-  /** At a sidecar of an earlier release. */
-  async #renewAlone(claim: Schedule): Promise<void> {
-    try {
-      if (!this.#streams.isOpen(claim.id)) {
-        // No timeout: once the sidecar has read the request, it takes a closed connection for our death.
-        await this.#streams.openForClaim(claim.id, Infinity);
-        this.#scan();
-        if (claim.hasEnded) return this.#abandon(claim.id, claim.leaseMs);
-      }
-      const asked = monotonic();
-      const answer = await this.#sidecar.request<ClaimAnswer>("GET", claimPath(claim.id));
-      const reason = endReason(answer);
-      if (reason) return this.#lose(claim, reason);
-      claim.extend(asked, answer.safe_for_ms);
-      this.#report({ kind: "extended", asked, safeForMs: { [claim.id]: answer.safe_for_ms ?? 0 } });
-    } catch (error) {
-      if (!(error instanceof LockLost)) throw error;
-      this.#lose(claim, error.reason, error.problem);
-    }
-  }
-
-  #lose(claim: Schedule, reason: string, problem?: Record<string, unknown>): void {
+  #lose(claim: Schedule, reason: string): void {
     claim.hasEnded = true;
-    this.#report({ kind: "ended", claimId: claim.id, reason, problem });
+    this.#report({ kind: "ended", claimId: claim.id, reason });
   }
 }

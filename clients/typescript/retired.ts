@@ -1,6 +1,7 @@
 /** Streams that get no new claims, but must stay open for the claims that they have. */
 import type { Claim } from "./claim.js";
 import { monotonic, setTimeout } from "./clock.js";
+import type { ClientStream } from "./outcomes.js";
 import type { RenewerLink } from "./renewer-link.js";
 
 const CHECK_EVERY_MS = 1000;
@@ -17,11 +18,11 @@ export class RetiredStreams {
     this.#isKept = isKept;
   }
 
-  add(clientId: string, claims: Iterable<Claim>): void {
+  add(stream: ClientStream, claims: Iterable<Claim>): void {
     const wasGranted = new Map([...claims].map((claim) => [claim, claim.tokens.size > 0]));
-    this.#streams.set(clientId, wasGranted);
+    this.#streams.set(stream.clientId, wasGranted);
     this.#renewer.idle.pin(wasGranted);
-    this.#checkLater(clientId, wasGranted);
+    this.#checkLater(stream, wasGranted);
   }
 
   /** A call may have got the id of a stream just before its retirement. */
@@ -30,17 +31,18 @@ export class RetiredStreams {
     if (wasGranted && !wasGranted.has(claim)) wasGranted.set(claim, false);
   }
 
-  #checkLater(clientId: string, wasGranted: Map<Claim, boolean>): void {
-    setTimeout(() => this.#check(clientId, wasGranted), CHECK_EVERY_MS).unref();
+  #checkLater(stream: ClientStream, wasGranted: Map<Claim, boolean>): void {
+    setTimeout(() => this.#check(stream, wasGranted), CHECK_EVERY_MS).unref();
   }
 
-  #check(clientId: string, wasGranted: Map<Claim, boolean>): void {
+  #check(stream: ClientStream, wasGranted: Map<Claim, boolean>): void {
+    if (stream.hasWaits) return this.#checkLater(stream, wasGranted); // also those of durable claims, which are not kept
     for (const [claim, granted] of wasGranted) {
-      const isOnStream = granted || claim.clientId === clientId;
-      if (isOnStream && (this.#isKept(claim) || monotonic() < claim.deadline)) return this.#checkLater(clientId, wasGranted);
+      const isOnStream = granted || claim.clientId === stream.clientId;
+      if (isOnStream && (this.#isKept(claim) || monotonic() < claim.deadline)) return this.#checkLater(stream, wasGranted);
     }
-    this.#streams.delete(clientId);
-    this.#renewer.send({ kind: "close", streamId: clientId });
+    this.#streams.delete(stream.clientId);
+    this.#renewer.close(stream.clientId);
     this.#renewer.idle.unpin(wasGranted);
   }
 }

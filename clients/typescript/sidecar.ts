@@ -1,19 +1,25 @@
 /** HTTP to the sidecar, without dependencies. */
 import { readFileSync } from "node:fs";
 import * as http from "node:http";
-import type { Answer } from "./answer.js";
-import { clearImmediate, clearTimeout, monotonic, setImmediate, setTimeout, sleep } from "./clock.js";
+import type { Reply } from "./answer.js";
+import { monotonic, sleep, TIMER_MAX_MS } from "./clock.js";
 import { errorOf, failedConnection, isRetryable, LockError, NoAnswer } from "./errors.js";
-import { isOutOfFiles } from "./file-limit.js";
-import { Broken, Pool } from "./pool.js";
+import { fileLimit, isOutOfFiles } from "./file-limit.js";
+import { Gate } from "./gate.js";
+import { rareWarning } from "./outage.js";
+import { Broken, openSocket, Pool } from "./pool.js";
+import { endedTestServers } from "./test-servers.js";
 import { TlsConnector } from "./tls.js";
+import { watch } from "./watch.js";
 
 /** Until an answer begins; the sidecar holds none back for longer than 3 s. */
 export const ANSWER_MAX_MS = 5_000;
 /** Between two requests about one claim, at least. */
 export const RETRY_MS = 50;
-/** `setTimeout` fires at once for a longer time. */
-export const TIMER_MAX_MS = 2 ** 31 - 1;
+
+/** The most connections for each kind of request that comes in bursts. With a limit each, a holder never waits behind new claims. */
+const CONNECTIONS_MAX = { claim: 256, deadline: 256, release: 1024, withdrawal: 16 };
+type Burst = keyof typeof CONNECTIONS_MAX;
 
 const NO_STREAM = "it accepts connections, but its event stream does not begin";
 const NO_PROXY = "the sidecar hangs, or a proxy buffers the stream. Connect to the sidecar without a proxy";
@@ -44,10 +50,14 @@ export interface Credentials {
 export class Sidecar {
   readonly url: string;
   readonly credentials: Credentials;
+  /** Whether the address has a path, which no request uses. */
+  readonly ignoresPath: boolean = false;
   readonly #host: string;
-  readonly #place: { host: string; port: number } | { socketPath: string };
+  readonly #place: { host: string; port: number } | { path: string };
   readonly #pool: Pool;
   readonly #tls: TlsConnector | undefined;
+  readonly #gates: Partial<Record<Burst, Gate>> = {};
+  readonly #warnOfBreak = rareWarning();
   /** From the token file. */
   #lastToken: string | undefined;
 
@@ -55,24 +65,51 @@ export class Sidecar {
     this.url = url;
     this.credentials = credentials;
     if (/^https?:\/\/./.test(url) && URL.canParse(url)) {
-      const { protocol, host, hostname, port } = new URL(url);
+      const { protocol, host, hostname, port, pathname } = new URL(url);
+      this.ignoresPath = pathname !== "/";
+      if (this.ignoresPath && protocol === "https:") {
+        throw new LockError("invalid-request", `the sidecar's address must be https://HOST[:PORT], without a path, not '${url}'`);
+      }
       const name = hostname.replace(/^\[|\]$/g, "");
       if (protocol === "https:") this.#tls = new TlsConnector(url, name, credentials.caFile);
       this.#host = host;
       this.#place = { host: name, port: Number(port || (this.#tls ? 443 : 80)) };
-      this.#pool = new Pool(this.#place, this.#tls);
     } else if (/^unix:./.test(url)) {
       this.#host = "localhost";
-      this.#place = { socketPath: url.slice("unix:".length) };
-      this.#pool = new Pool({ path: this.#place.socketPath });
+      this.#place = { path: url.slice("unix:".length) };
     } else {
       throw new LockError("invalid-request", `the sidecar's address must be http://HOST:PORT, https://HOST[:PORT] or unix:PATH, not '${url}'`);
     }
+    this.#pool = new Pool(this.#place, this.#tls);
   }
 
   /** The request must be safe to repeat: a kept connection may turn out to be dead. */
   async request<T>(method: string, path: string, call: Call = {}): Promise<T> {
-    const { status, text } = await this.#exchange(this.#encode(method, path, call), call);
+    return this.bodyOf(await this.exchange(method, path, call));
+  }
+
+  /** As `request`, but also resolves with a refusal. */
+  async exchange(method: string, path: string, call: Call): Promise<Reply> {
+    const request = this.#encode(method, path, call);
+    const { timeoutMs = ANSWER_MAX_MS, signal } = call;
+    for (;;) {
+      signal?.throwIfAborted();
+      const connection = this.#pool.take();
+      const stopWatching = watch(this.url, { timeoutMs, signal }, (reason) => connection.close(reason));
+      try {
+        return await connection.send(request);
+      } catch (error) {
+        if (!(error instanceof Broken)) throw error;
+        if (!error.wasStale) throw failedConnection(this.url, error.cause);
+      } finally {
+        stopWatching();
+        this.#pool.giveBack(connection);
+      }
+    }
+  }
+
+  /** Throws if the reply is a refusal. */
+  bodyOf<T>({ status, text }: Reply): T {
     if (status >= 300) throw errorOf(status, text);
     try {
       return text ? JSON.parse(text) : ({} as T);
@@ -81,11 +118,20 @@ export class Sidecar {
     }
   }
 
-  /** Repeats a request for some seconds: the sidecar may be restarting. */
-  async insist(method: string, path: string, call: Call = {}): Promise<void> {
+  /** No kind gets more than a quarter of the limit on open files. */
+  gate(kind: Burst): Gate {
+    return (this.#gates[kind] ??= new Gate(this.url, () => Math.min(fileLimit() / 4, CONNECTIONS_MAX[kind])));
+  }
+
+  async delete(kind: Burst, path: string, headers?: Headers, timeoutMs = ANSWER_MAX_MS): Promise<void> {
+    await this.gate(kind).pass({ timeoutMs }, (leftMs) => this.request("DELETE", path, { headers, timeoutMs: leftMs }));
+  }
+
+  /** Repeats the request for some seconds: the sidecar may be restarting. */
+  async release(path: string, headers?: Headers): Promise<void> {
     for (const until = monotonic() + ANSWER_MAX_MS; ; await sleep(RETRY_MS)) {
       try {
-        return void (await this.request(method, path, call));
+        return await this.delete("release", path, headers);
       } catch (error) {
         if (!isRetryable(error) || monotonic() >= until) throw error;
       }
@@ -93,12 +139,13 @@ export class Sidecar {
   }
 
   /** Resolves when the stream begins. It has a connection of its own. */
-  openStream(path: string, call: Call = {}): Promise<http.IncomingMessage> {
+  openStream(path: string, call: Pick<Call, "headers" | "signal">): Promise<http.IncomingMessage> {
     return new Promise((resolve, reject) => {
       call.signal?.throwIfAborted();
       const headers = { host: this.#host, accept: "text/event-stream", ...call.headers, ...this.#commonHeaders() };
-      const secure = "port" in this.#place ? this.#tls?.connect(this.#place) : undefined;
-      const request = http.get({ ...this.#place, path, headers, ...(secure ? { createConnection: () => secure } : { agent: false }) });
+      const socket = openSocket(this.#place, this.#tls);
+      const place = "port" in this.#place ? this.#place : { socketPath: this.#place.path };
+      const request = http.get({ ...place, path, headers, createConnection: () => socket });
       let hasBegun = false;
       const fail = (error: unknown) => {
         if (hasBegun) return; // the stream's reader handles its end
@@ -106,11 +153,11 @@ export class Sidecar {
         request.destroy();
         reject(error);
       };
-      const stopWatching = this.#watch(call, (reason) => {
+      const stopWatching = watch(this.url, { timeoutMs: ANSWER_MAX_MS, signal: call.signal }, (reason) => {
         const isStalled = reason instanceof NoAnswer && request.socket?.connecting === false;
         fail(isStalled ? new NoAnswer(this.url, NO_STREAM, true, NO_PROXY) : reason);
       });
-      const broke = (error: Error) => fail((secure && this.#tls?.refusal(error, secure)) ?? failedConnection(this.url, error));
+      const broke = (error: Error) => fail(this.#tls?.refusal(error, socket) ?? failedConnection(this.url, error));
       request.on("error", broke).on("response", (answer) => {
         answer.setEncoding("utf8").on("error", broke);
         if (answer.statusCode === 200) {
@@ -124,46 +171,27 @@ export class Sidecar {
     });
   }
 
-  /** Sends further requests to the address of this stream. A name lookup would wait in the thread pool, which the app can fill. */
+  /**
+   * Sends further requests to the address of this stream, and opens their connection now. Later, the process may have no file
+   * left, and a name lookup would wait in the thread pool, which the app can fill.
+   */
   stayWith(stream: http.IncomingMessage): void {
     const host = stream.socket?.remoteAddress;
     if (host && "port" in this.#place) this.#pool.address = { ...this.#place, host };
+    try {
+      this.#pool.reserve();
+    } catch {
+      // The CA file is unreadable now. The next request tries again.
+    }
   }
 
   closeIdle(): void {
     this.#pool.closeIdle();
   }
 
-  async #exchange(request: string, call: Call): Promise<Answer> {
-    for (;;) {
-      call.signal?.throwIfAborted();
-      const connection = this.#pool.take();
-      const stopWatching = this.#watch(call, (reason) => connection.close(reason));
-      try {
-        return await connection.send(request);
-      } catch (error) {
-        if (!(error instanceof Broken)) throw error;
-        if (!error.wasStale) throw failedConnection(this.url, error.cause);
-      } finally {
-        stopWatching();
-        this.#pool.giveBack(connection);
-      }
-    }
-  }
-
-  /** Calls `fail` if the call is aborted or its time is over. Returns a function that stops watching. */
-  #watch({ signal, timeoutMs = ANSWER_MAX_MS }: Call, fail: (reason: unknown) => void): () => void {
-    let lastChance: NodeJS.Immediate | undefined;
-    // After a blocked event loop, timers run before the answer that has long arrived is read.
-    const giveUp = () => (lastChance = setImmediate(fail, new NoAnswer(this.url, "timed out", true)));
-    const timer = timeoutMs > TIMER_MAX_MS ? undefined : setTimeout(giveUp, timeoutMs);
-    const abort = () => fail(signal?.reason);
-    signal?.addEventListener("abort", abort);
-    return () => {
-      clearTimeout(timer);
-      if (lastChance) clearImmediate(lastChance);
-      signal?.removeEventListener("abort", abort);
-    };
+  /** For a stream that the package has not closed itself. Call this in the app's thread: nobody reads the worker's warnings. */
+  warnOfBreak(cause: string): void {
+    if (!endedTestServers.has(this.url)) this.#warnOfBreak(`an event stream from the sidecar at ${this.url} broke (${cause})`);
   }
 
   #encode(method: string, path: string, { body, headers }: Call): string {
@@ -208,6 +236,9 @@ function headerLines(headers: Headers | undefined): string {
   }
   return lines;
 }
+
+/** Why `eventsOf` has ended. Only the socket has the code of a reset, or of a keep-alive that got no reply. */
+export const breakCause = (stream: http.IncomingMessage): string => stream.socket?.errored?.message ?? "the connection was closed";
 
 /** The data of each event until the connection ends. */
 export async function* eventsOf<T>(answer: http.IncomingMessage): AsyncGenerator<Partial<T>> {

@@ -1,61 +1,55 @@
-/** The event streams to which claims are bound. When a stream closes, the sidecar ends its claims. */
+/** The event streams to which claims are bound. When a stream closes, the sidecar ends its claims and its waits. */
 import type { IncomingMessage } from "node:http";
 import { type ClaimAnswer, endReason, newId } from "./claim.js";
-import { monotonic } from "./clock.js";
-import { LockLost } from "./errors.js";
-import { claimPath, eventsOf, type Sidecar } from "./sidecar.js";
+import { LockError, LockLost } from "./errors.js";
+import { breakCause, eventsOf, type Sidecar } from "./sidecar.js";
 
-/** For so long, a sidecar without client streams is not asked for one. */
-const ASK_AGAIN_MS = 10_000;
-
-interface Listener {
-  changed(clientId: string | undefined): void;
-  retired(clientId: string): void;
-  ended(claimId: string, reason: string): void;
-  rebind(): void;
+/** The response to a request that has got 202. */
+export interface Outcome {
+  request_id: string;
+  status: number;
+  body?: Partial<ClaimAnswer>;
 }
 
-/** One stream for the whole process; or, at a sidecar of an earlier release, one for each claim. */
+interface Listener {
+  opened(clientId: string, sendsOutcomes: boolean): void;
+  retired(clientId: string): void;
+  /** Not called for a stream that the package has closed. */
+  broke(clientId: string, cause: string): void;
+  ended(claimId: string, reason: string): void;
+  outcome(clientId: string, outcome: Outcome): void;
+}
+
+/** One stream for the new claims of the whole process, and the retired ones. */
 export class Streams {
   readonly #sidecar: Sidecar;
-  readonly #headers: Record<string, string> | undefined;
+  readonly #headers: Record<string, string>;
   readonly #listener: Listener;
-  /** By the id of the client or the claim. */
+  /** By client id. */
   readonly #open = new Map<string, IncomingMessage>();
   #clientId = "";
-  #opening: Promise<string | undefined> | undefined;
-  #unsupportedUntil = 0;
+  #opening: Promise<string> | undefined;
   #isStopped = false;
 
   constructor(sidecar: Sidecar, requireRenewals: boolean, listener: Listener) {
     this.#sidecar = sidecar;
-    this.#headers = requireRenewals ? { prefer: "require-renewals" } : undefined;
+    this.#headers = { prefer: requireRenewals ? "require-renewals, stream-outcomes" : "stream-outcomes" };
     this.#listener = listener;
   }
 
   /** The id of the process's stream, if that is open. */
   get clientId(): string | undefined {
-    return this.isOpen(this.#clientId) ? this.#clientId : undefined;
+    return this.#open.has(this.#clientId) ? this.#clientId : undefined;
   }
 
-  /** Resolves with `clientId`, which stays undefined if the sidecar has no such streams. */
-  async openForClient(): Promise<string | undefined> {
-    if (this.clientId || monotonic() < this.#unsupportedUntil) return this.clientId;
-    return (this.#opening ??= this.#openAs(newId()).finally(() => (this.#opening = undefined)));
+  /** Resolves with `clientId`. */
+  async open(): Promise<string> {
+    return this.clientId ?? (this.#opening ??= this.#openAs(newId()).finally(() => (this.#opening = undefined)));
   }
 
-  async openForClaim(id: string, timeoutMs?: number): Promise<void> {
-    if (this.isOpen(id)) return;
-    void this.#follow(id, await this.#sidecar.openStream(`${claimPath(id)}/events?bind=true`, { timeoutMs }));
-  }
-
-  isOpen(id: string): boolean {
-    return this.#open.has(id);
-  }
-
-  close(id: string): void {
-    this.#open.get(id)?.destroy();
-    this.#open.delete(id);
+  close(clientId: string): void {
+    this.#open.get(clientId)?.destroy();
+    this.#open.delete(clientId);
   }
 
   /** Closes all streams, also those that begin later. */
@@ -70,44 +64,40 @@ export class Streams {
     this.#clientId = "";
     this.#sidecar.closeIdle(); // they may lead to the old sidecar
     this.#listener.retired(clientId);
-    this.#replace();
   }
 
-  #broke(id: string): void {
-    if (!this.isOpen(id)) return;
-    this.close(id);
-    this.#replace();
-  }
-
-  #replace(): void {
-    this.#unsupportedUntil = 0;
-    this.#listener.changed(this.clientId);
-    this.#listener.rebind();
-  }
-
-  async #openAs(id: string): Promise<string | undefined> {
-    try {
-      void this.#follow(id, await this.#sidecar.openStream(`/v1/clients/${id}/events`, { headers: this.#headers }));
-      this.#listener.changed((this.#clientId = id));
+  async #openAs(id: string): Promise<string> {
+    const stream = await this.#sidecar.openStream(`/v1/clients/${id}/events`, { headers: this.#headers }).catch((error) => {
+      if (!(error instanceof LockLost)) throw error; // else 404
+      throw new LockError("sidecar-unreachable", `the sidecar at ${this.#sidecar.url} is older than 0.2.0: upgrade it`);
+    });
+    if (this.#isStopped) {
+      stream.destroy();
       return id;
-    } catch (error) {
-      if (!(error instanceof LockLost)) throw error;
-      this.#unsupportedUntil = monotonic() + ASK_AGAIN_MS; // 404
-      return undefined;
     }
+    this.#open.set((this.#clientId = id), stream);
+    stream.socket?.unref(); // the timers of held locks and of waits keep the process alive
+    this.#sidecar.stayWith(stream);
+    this.#listener.opened(id, String(stream.headers["preference-applied"]).includes("stream-outcomes"));
+    void this.#follow(id, stream);
+    return id;
   }
 
   async #follow(id: string, stream: IncomingMessage): Promise<void> {
-    if (this.#isStopped) return void stream.destroy();
-    this.#open.set(id, stream);
-    this.#sidecar.stayWith(stream);
-    stream.socket?.unref(); // the timers of held locks keep the process alive
-    for await (const event of eventsOf<ClaimAnswer>(stream)) {
-      const reason = endReason(event);
-      if (!event.claim_id || !reason) continue;
-      this.#listener.ended(event.claim_id, reason);
-      this.close(event.claim_id);
+    try {
+      for await (const event of eventsOf<ClaimAnswer & Outcome>(stream)) {
+        const reason = endReason(event);
+        if (event.claim_id && reason) this.#listener.ended(event.claim_id, reason);
+        else if (event.request_id && event.status) this.#listener.outcome(id, event as Outcome);
+      }
+    } finally {
+      if (this.#open.has(id)) this.#broke(id, breakCause(stream));
     }
-    this.#broke(id);
+  }
+
+  #broke(id: string, cause: string): void {
+    if (id === this.#clientId) this.#sidecar.closeIdle(); // they may be dead too
+    this.close(id);
+    this.#listener.broke(id, cause);
   }
 }

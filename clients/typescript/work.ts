@@ -45,7 +45,7 @@ export function runLocked<T>(request: BlockRequest, work: (lock: Lock) => T | Pr
 function obtain(block: Block, request: BlockRequest): Promise<Claim> {
   const { keeper, fields, options, lockSet } = request;
   if (lockSet && block.isInContextOf(keeper, lockSet)) return reenterOrWait(block, request, lockSet);
-  return new Acquisition(keeper, fields, options, block.nesting).run();
+  return new Acquisition(keeper, fields, options).run();
 }
 
 /** A call that nobody awaits waits like a stranger. If the outer block awaits it later, it leaves the queue and re-enters. */
@@ -56,7 +56,7 @@ async function reenterOrWait(block: Block, { keeper, fields, options }: BlockReq
     const shared = await block.reenter(keeper, lockSet, options);
     if (shared) return shared;
     try {
-      const acquire = (signal: AbortSignal) => new Acquisition(keeper, fields, { ...options, signal }, block.nesting).run();
+      const acquire = (signal: AbortSignal) => new Acquisition(keeper, fields, { ...options, signal }).run();
       return await withLinkedAbort(nested, options.signal, acquire);
     } catch (error) {
       if (nested.signal.aborted && !options.signal?.aborted) continue;

@@ -4,4 +4,4 @@
 # These use the sidecar in SIDELOCK_URL, and print a token when they reach their end.
 tests_with_sidecar=(blocks.js work.js renewals.js commonjs.cjs closing.js app-tools.js)
 # These start their own servers.
-standalone_tests=(connections.js kit.js proxies.js waiters.js)
+standalone_tests=(connections.js kit.js outcomes.js proxies.js waiters.js)

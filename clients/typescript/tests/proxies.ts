@@ -1,20 +1,18 @@
 // https, requests that fail on the way, and the errors that the app gets. Starts its servers from SIDELOCK_BIN, and needs openssl.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { type IncomingMessage, request as forward, type ServerResponse } from "node:http";
+import { createServer as createPlainServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { createServer } from "node:https";
 import { createRequire } from "node:module";
-import type { AddressInfo } from "node:net";
 import { devNull, tmpdir } from "node:os";
-import { pipeline } from "node:stream";
 import { afterEach, beforeEach, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { TLSSocket } from "node:tls";
 import { inspect } from "node:util";
 import { Client, type ClientOptions, LockError, LockLost } from "sidelock";
 import { useTestServer } from "sidelock/testing";
+import { captureWarnings, forward, listen, until } from "./relay.js";
 
 const server = useTestServer({ beforeEach, afterEach });
 const [MINUTE, HOUR] = [60_000, 3_600_000];
@@ -32,16 +30,9 @@ async function startProxy(t: TestContext, intercept: (request: IncomingMessage, 
   const target = server.url;
   const proxy = createServer({ key, cert }, async (request, response) => {
     await intercept(request, response);
-    if (response.writableEnded) return;
-    const upstream = forward(target + request.url, { method: request.method, headers: request.headers, agent: false }, (answer) => {
-      response.writeHead(answer.statusCode!, answer.headers).flushHeaders();
-      pipeline(answer, response, () => upstream.destroy());
-    });
-    request.pipe(upstream).on("error", () => response.destroy());
+    if (!response.writableEnded) forward(target, request, response);
   });
-  await once(proxy.listen(0, "127.0.0.1"), "listening");
-  t.after(() => proxy.unref().closeAllConnections()); // the port stays taken, so that no later test gets this client's state
-  const url = `https://localhost:${(proxy.address() as AddressInfo).port}`;
+  const url = `https://localhost:${await listen(t, proxy)}`;
   return { url, client: new Client(url, { caFile }), cut: () => proxy.closeAllConnections() };
 }
 
@@ -81,6 +72,34 @@ test("a wrong setup of TLS ends a wait, whatever the environment says", async (t
     await assert.rejects(client.read("a"), expected);
   }
   assert.equal(requests, 0);
+});
+
+test("the path of an address is refused with https, and ignored with a warning with http", async (t) => {
+  const warnings = captureWarnings(t);
+  assert.throws(() => new Client("https://localhost/team-a"), { code: "invalid-request", detail: /without a path/ });
+  for (const path of ["/", "/team-a", "/team-a"]) assert.equal((await new Client(server.url + path).read("a")).state, "free");
+  assert.deepEqual([warnings("path"), warnings("/team-a is ignored")], [1, 1]);
+});
+
+/** For each connection to the port: the seconds until its next keep-alive probe, or Infinity. */
+function keepAliveTimers(url: string): number[] {
+  const rows = readFileSync("/proc/net/tcp", "latin1").split("\n").map((line) => line.trim().split(/\s+/));
+  const port = Number(new URL(url).port).toString(16).toUpperCase().padStart(4, "0");
+  const timers = rows.filter(([, , remote, state]) => remote?.endsWith(`:${port}`) && state === "01").map((row) => row[5]);
+  return timers.map((timer) => (timer.startsWith("02:") ? parseInt(timer.slice(3), 16) / 100 : Infinity));
+}
+
+test("each connection has TCP keep-alive", { skip: process.platform !== "linux" }, async (t) => {
+  const target = server.url;
+  const plainUrl = `http://127.0.0.1:${await listen(t, createPlainServer((request, response) => forward(target, request, response)))}`;
+  for (const url of [plainUrl, (await startProxy(t, () => {})).url]) {
+    const client = new Client(url, { caFile });
+    const leaders = client.election("a").observe();
+    await leaders.next();
+    // The observer, the stream, and a connection each for renewals and for the claim.
+    await client.withLock("a", {}, () => until(() => keepAliveTimers(url).filter((seconds) => seconds <= 10).length >= 4));
+    await leaders.return();
+  }
 });
 
 test("an option for the token beats a variable, and otherwise the file wins", async (t) => {

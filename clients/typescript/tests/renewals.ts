@@ -72,31 +72,35 @@ void describe("renewals", { concurrency: 4 }, () => {
     assert.equal(await script(body), "kept");
   });
 
-  void it("a lock that is granted while the app is busy is kept", async () => {
-    const body = `const [client, name] = [new Client(), "granted/" + process.pid];
-      const first = await client.lock(name);
-      const second = client.lock(name, { ttlMs: 4000, waitMs: Infinity });
-      while (!(await client.read(name)).queueLength) await new Promise((next) => setTimeout(next, 20));
-      const released = first.release(); // writes to a kept connection at once
-      block(6000);
-      await released;
-      const held = await second;
-      console.log("held:", await client.verify(name, held.token));
-      await held.release();`;
-    assert.equal(await script(body), "held: true");
-  });
+  for (const [when, pauseMs] of [["before", 0], ["after", 500]]) {
+    void it(`a lock that is granted while the app is busy is kept, ${when} its 202`, async () => {
+      const body = `const [client, name] = [new Client(), "granted/" + process.pid];
+        const first = await client.lock(name);
+        const second = client.lock(name, { ttlMs: 4000, waitMs: Infinity });
+        while (!(await client.read(name)).queueLength);
+        await new Promise((next) => setTimeout(next, ${pauseMs}));
+        const released = first.release(); // writes to a kept connection at once
+        block(6000);
+        const { holders } = await client.read(name);
+        await released;
+        const held = await second;
+        console.log("held:", holders[0]?.token === held.token && (await client.verify(name, held.token)));
+        await held.release();`;
+      assert.equal(await script(body), "held: true");
+    });
+  }
 
   void it("the event loop takes over from a thread that is terminated", async () => {
     const { url, preferences } = await fakeSidecar(Infinity);
     await script(`const thread = new Promise((started) => process.once("worker", started)); ${renewOnce(url, "await (await thread).terminate();")}`);
-    assert.deepEqual(preferences, ["require-renewals", undefined]);
+    assert.deepEqual(preferences, ["require-renewals, stream-outcomes", "stream-outcomes"]);
   });
 
   void it("only a thread promises renewals to the sidecar, and without one the event loop renews", async () => {
     const { url, preferences } = await fakeSidecar(Infinity);
     await script(renewOnce(url));
     await script(renewOnce(url), ...WITHOUT_THREADS);
-    assert.deepEqual(preferences, ["require-renewals", undefined]);
+    assert.deepEqual(preferences, ["require-renewals, stream-outcomes", "stream-outcomes"]);
   });
 
   void it("renewals do not spin at the end of the longest hold", async () => {

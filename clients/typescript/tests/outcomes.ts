@@ -1,0 +1,183 @@
+// Waits whose outcome comes on the stream, behind a proxy that injects faults. Starts its servers from SIDELOCK_BIN.
+import assert from "node:assert/strict";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
+import { afterEach, beforeEach, test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "sidelock";
+import { useTestServer } from "sidelock/testing";
+import { captureWarnings, forward, listen, until } from "./relay.js";
+
+const server = useTestServer({ beforeEach, afterEach });
+const waitMs = 600_000;
+const NOT_FOUND = '{"code":"not-found","status":404,"retryable":false}';
+
+interface Faults {
+  /** The proxy forwards the request unless this ends its response. */
+  request?(request: IncomingMessage, response: ServerResponse): unknown;
+  /** Can delay the response to a PUT. */
+  answer?(answer: IncomingMessage): unknown;
+}
+
+async function startProxy(t: TestContext, faults: Faults = {}) {
+  const target = server.url;
+  const seen = { claims: [] as IncomingMessage[], streams: [] as ServerResponse[], accepted: 0, events: "", renewals: "" };
+  const proxy = createServer((request, response) => {
+    const { method, url = "", headers } = request;
+    headers.via = "1.1 test";
+    if (method === "PUT") seen.claims.push(request);
+    faults.request?.(request, response);
+    if (response.writableEnded) return;
+    if (/^\/v1\/clients\/.*\/renew/.test(url)) request.on("data", (part) => (seen.renewals += part));
+    forward(target, request, response, (answer) => {
+      if (url.endsWith("/events")) {
+        seen.streams.push(response);
+        response.once("pipe", () => answer.on("data", (part) => (seen.events += part)));
+      }
+      if (answer.statusCode === 202) seen.accepted += 1;
+      return method === "PUT" && faults.answer?.(answer);
+    });
+  });
+  const url = `http://127.0.0.1:${await listen(t, proxy)}`;
+  return { url, seen, client: new Client(url), warnings: captureWarnings(t) };
+}
+
+const untilQueueHas = (length: number) => until(async () => (await server.client.read("a")).queueLength === length);
+const claimIdOf = (request: IncomingMessage) => /claims\/(\w+)/.exec(request.url!)![1];
+
+for (const durable of [false, true]) {
+  const kind = durable ? "a durable claim" : "a claim";
+
+  test(`${kind} gets an outcome that overtakes its 202`, async (t) => {
+    const hold = await server.hold("a");
+    const { client, seen } = await startProxy(t, {
+      async answer() {
+        await hold.release();
+        await until(() => seen.events.includes("event: outcome"));
+        await sleep(50); // for the way through the worker thread
+      },
+    });
+    await (await client.lock("a", { waitMs, durable })).release();
+    assert.deepEqual([seen.claims.length, seen.accepted], [1, 1]);
+  });
+
+  test(`${kind} is cancelled by a renewal, even if its DELETE fails`, async (t) => {
+    const [hold, stop] = [await server.hold("a"), new AbortController()];
+    const deletions: string[] = [];
+    const { client, seen } = await startProxy(t, {
+      request: ({ method, url }, response) => method === "DELETE" && deletions.push(url!) && response.writeHead(400).end(),
+    });
+    const call = client.lock("a", { waitMs, durable, signal: stop.signal });
+    await until(() => seen.accepted);
+    stop.abort();
+    await assert.rejects(call, { name: "AbortError" });
+    await untilQueueHas(0);
+    await until(() => deletions.length);
+    assert.match(seen.renewals, /"abandon":\["\w+"\]/);
+    assert.equal(deletions[0], `/v1/claims/${claimIdOf(seen.claims[0])}?unused=true`);
+    await hold.release();
+    await server.assertNothingHeld();
+  });
+
+  test(`${kind} gets its outcome on a retired stream, which then closes`, async (t) => {
+    const hold = await server.hold("a");
+    const { client, seen, warnings } = await startProxy(t, {
+      request: ({ method }, response) => method === "PUT" && seen.claims.length === 2 && response.writeHead(404).end(NOT_FOUND),
+    });
+    const call = client.lock("a", { waitMs, durable, ttlMs: 3000 });
+    await until(() => seen.accepted);
+    await client.withLock("b", {}, () => sleep(1500)); // the package checks each second whether a retired stream is needed
+    assert.deepEqual(seen.streams.map((stream) => stream.destroyed), [false, false]);
+    await hold.release();
+    await (await call).release();
+    await until(() => seen.streams[0].destroyed);
+    assert.equal(warnings("broke"), 0);
+  });
+}
+
+test("an outcome can be a refusal, with its holder", async (t) => {
+  await server.hold("a");
+  const { client, seen } = await startProxy(t);
+  await assert.rejects(client.lock("a", { waitMs: 1500 }), (error: { code: string; holder: { owner: string } }) => {
+    return error.code === "wait-timeout" && error.holder.owner === "somebody-else";
+  });
+  assert.equal(seen.accepted, 1);
+});
+
+test("a resting waiter is not renewed", async (t) => {
+  const hold = await server.hold("a");
+  const { client, seen } = await startProxy(t);
+  const call = client.lock("a", { waitMs, ttlMs: 3000 });
+  await until(() => seen.accepted);
+  await client.withLock("b", { ttlMs: 3000 }, async ({ claimId }) => {
+    await until(() => seen.renewals.includes(claimId));
+    seen.renewals = "";
+    await until(() => seen.renewals.split(claimId).length > 2);
+  });
+  assert.ok(!seen.renewals.includes(claimIdOf(seen.claims[0])));
+  await hold.release();
+  await (await call).release();
+});
+
+test("a waiter keeps its claim and its place when the stream breaks", async (t) => {
+  const hold = await server.hold("a");
+  const { url, client, seen, warnings } = await startProxy(t);
+  const first = client.lock("a", { waitMs });
+  await until(() => seen.accepted);
+  const second = server.client.lock("a", { waitMs });
+  await untilQueueHas(2);
+  for (const accepted of [2, 3]) {
+    seen.streams.at(-1)!.destroy();
+    await until(() => seen.accepted === accepted);
+  }
+  await hold.release();
+  const held = await Promise.race([first, second]);
+  assert.deepEqual(seen.claims.map(claimIdOf), Array(3).fill(held.claimId));
+  assert.equal(warnings(url, "broke"), 1);
+  await held.release();
+  await (await second).release();
+});
+
+test("an observer logs a broken stream, and goes on", async (t) => {
+  const { url, client, seen, warnings } = await startProxy(t);
+  const leaders = client.election("a").observe();
+  await leaders.next();
+  seen.streams[0].destroy();
+  const next = leaders.next();
+  await until(() => warnings(url, "broke"));
+  await server.hold("a", { value: "new" });
+  assert.equal((await next).value?.value, "new");
+  await leaders.return();
+});
+
+test("at a sidecar without outcomes, all waits block at once", async (t) => {
+  const hold = await server.hold("a");
+  const { client, seen } = await startProxy(t, { request: ({ url, headers }) => url!.endsWith("/events") && (headers.prefer = "require-renewals") });
+  const calls = Array.from({ length: 260 }, () => client.withLock("a", { waitMs }, () => {})); // more than the limit for claims
+  await untilQueueHas(calls.length);
+  await hold.release();
+  await Promise.all(calls);
+  assert.ok(seen.claims.every(({ headers }) => !headers.prefer));
+});
+
+test("a sidecar without client streams ends a wait", async (t) => {
+  const { client, seen } = await startProxy(t, { request: (_, response) => response.writeHead(404).end(NOT_FOUND) });
+  await assert.rejects(client.lock("a", { waitMs }), { code: "sidecar-unreachable", retryable: false, detail: /older than 0\.2\.0/ });
+  assert.equal(seen.claims.length, 0);
+});
+
+test("a durable claim is repeated without the stream at a sidecar that does not know it", async (t) => {
+  const { client, seen } = await startProxy(t, {
+    request: ({ method, url }, response) => method === "PUT" && url!.includes("client=") && response.writeHead(404).end(NOT_FOUND),
+  });
+  for (const name of ["a", "b"]) await (await client.lock(name, { durable: true })).release();
+  assert.deepEqual(seen.claims.map(({ headers }) => headers.prefer), ["stream-outcome=1", undefined, "stream-outcome=2", undefined]);
+  assert.equal(seen.streams.length, 1);
+});
+
+test("the 429 of a proxy is an outage", async (t) => {
+  const bodies = ["<html>", "<html>", '{"code":"rate_limited"}'];
+  const { client } = await startProxy(t, { request: ({ method }, response) => method === "PUT" && bodies.length && response.writeHead(429).end(bodies.shift()) });
+  await assert.rejects(client.tryLock("a"), { code: "sidecar-unreachable", retryable: true });
+  await (await client.lock("a", { waitMs })).release();
+  assert.equal(bodies.length, 0);
+});

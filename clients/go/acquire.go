@@ -16,6 +16,10 @@ const (
 	durableGiveBackWait = time.Second
 	// Nothing extends the deadline of a durable claim, so it may be early by this much only.
 	durableEarlyMax = 100 * time.Millisecond
+
+	overdueAfter = 2 * answerMax // from the end of the wait, until the sidecar counts as hanging
+	// deadlineLateMax is how long after the timeout of a shortened wait its context must have ended.
+	deadlineLateMax = time.Second
 )
 
 // acquisition is one call of Lock. However it ends, the caller has the lock or nobody has.
@@ -26,13 +30,16 @@ type acquisition struct {
 	trace   http.Header
 	reentry reentryKey
 
-	began      time.Time
-	claim      *claim
-	stream     *stream // of the last request
-	isDelayed  bool    // whether a part of the wait has passed before the next request
-	mayExist   bool    // whether the sidecar may have the claim
-	isBuffered bool    // whether a proxy holds the stream back, which no wait cures
-	outage     outage
+	callerDeadline time.Time // of the context; zero if it does not shorten the wait at the sidecar
+
+	began       time.Time
+	overdue     *timeout // nil if the wait is longer than waitMax
+	claim       *claim
+	stream      *stream // of the last request
+	isShortened bool    // whether the last request has stated callerDeadline as the end of its wait
+	mayExist    bool    // whether the sidecar may have the claim
+	isBuffered  bool    // whether a proxy holds the stream back, which no wait cures
+	outage      outage
 }
 
 func (a *acquisition) run(ctx context.Context) (*Lock, error) {
@@ -41,18 +48,6 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 	defer cancel()
 	waiting, done := testhook.BeginWait(waiting, a.keeper.sidecar.url, a.request.Lock)
 	defer done()
-	if a.request.Wait > 0 {
-		admitted, leave := waiters.join(a.keeper, a.request)
-		defer leave()
-		select {
-		case <-admitted:
-		default:
-			if err := waiters.await(waiting, admitted, a.request); err != nil {
-				return nil, err
-			}
-			a.isDelayed = true
-		}
-	}
 	return a.attempt(ctx, waiting)
 }
 
@@ -60,7 +55,7 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 func (a *acquisition) attempt(ctx, waiting context.Context) (*Lock, error) {
 	a.claim = a.keeper.newClaim(a.request, a.reentry)
 	for {
-		granted, status, err := a.send(waiting, a.claim)
+		granted, status, err := a.send(waiting)
 		hasProxyFailed := status >= 500 && CodeOf(err) == CodeSidecarUnreachable
 		a.mayExist = a.mayExist || err == nil || status == noAnswer || hasProxyFailed
 		if err == nil {
@@ -83,10 +78,23 @@ func (a *acquisition) attempt(ctx, waiting context.Context) (*Lock, error) {
 // prepareRepeat pauses until the next attempt. It returns false if the call fails. status is that of the PUT.
 func (a *acquisition) prepareRepeat(ctx context.Context, status int, err error) bool {
 	code := CodeOf(err)
-	// A sidecar that has restarted may be unable to continue the claim. An old one ends each wait after waitMax.
-	if code == CodeClaimConflict && a.mayExist || code == CodeWaitTimeout && a.request.Wait > waitMax && a.stream.isOld {
+	if code == CodeClaimConflict && a.mayExist { // a sidecar that has restarted may be unable to continue the claim
 		a.replaceClaim()
 		return true
+	}
+	if a.isShortened && status >= http.StatusBadRequest {
+		switch code {
+		case CodeInvalidRequest: // a policy's max_wait_ms refuses a longer wait_ms, but only shortens wait_forever
+			a.callerDeadline = time.Time{}
+			return true
+		case CodeWaitTimeout, CodeLockHeld, CodeLockDelay: // the caller expects the error of its context
+			if !pause(ctx, deadlineLateMax) {
+				return false
+			}
+			a.callerDeadline = time.Time{} // this context does not end at its deadline
+			a.replaceClaim()
+			return true
+		}
 	}
 	if !isOutage(err) || a.isBuffered {
 		return false
@@ -94,11 +102,11 @@ func (a *acquisition) prepareRepeat(ctx context.Context, status int, err error) 
 	if code == CodeSidecarUnreachable && status == notSent && testhook.HasEnded(a.keeper.sidecar.url) {
 		return false // a test server does not come back
 	}
-	streamIsGone := code == CodeNotFound && !a.stream.isOld
+	streamIsGone := code == CodeNotFound
 	if streamIsGone {
 		a.keeper.retire(a.stream)
 	} else if status == noAnswer {
-		a.keeper.sidecar.transport.CloseIdleConnections() // they may be dead, too
+		a.keeper.closeIdleConnections() // they may be dead, too
 	}
 	length, repeats := a.outage.pause(err, a.waitLeft(), streamIsGone || status == noAnswer)
 	if !repeats {
@@ -132,10 +140,15 @@ func (a *acquisition) waitLeft() time.Duration {
 
 // beforeGrant is the error for a caller that never had the lock, and so has not lost it.
 func beforeGrant(err error) error {
-	if loss := (*LockError)(nil); errors.As(err, &loss) && loss.Code == CodeClaimLost {
-		return unreachable("the claim ended before its grant arrived: " + loss.Reason).inTrace(loss.TraceID)
+	var failure *LockError
+	switch {
+	case !errors.As(err, &failure):
+		return err
+	case failure.Code == CodeClaimLost:
+		return unreachable("the claim ended before its grant arrived: " + failure.Reason).inTrace(failure.TraceID)
 	}
-	return err
+	own := *failure // many calls share the error of a stream, and afterWork may change it
+	return &own
 }
 
 func (a *acquisition) limit(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -146,57 +159,30 @@ func (a *acquisition) limit(ctx context.Context) (context.Context, context.Cance
 		over := &LockError{Code: CodeWaitTimeout, Detail: "the lock was not granted within " + wait.String(), Retryable: true}
 		return context.WithTimeoutCause(ctx, wait, over)
 	default:
-		return context.WithTimeoutCause(ctx, max(wait, 0)+2*answerMax, unreachable("the sidecar does not answer"))
+		ctx, a.overdue = withTimeout(ctx, max(wait, 0)+overdueAfter, unreachable("the sidecar does not answer"))
+		return ctx, a.overdue.stop
 	}
-}
-
-func (a *acquisition) send(ctx context.Context, c *claim) (granted claimState, status int, err error) {
-	request, from, path := a.request, a.origin, claimPath(c.id)
-	if a.isDelayed && request.Wait > 0 && request.Wait <= waitMax {
-		request.Wait = max(request.Wait-time.Since(a.began), time.Millisecond)
-	}
-	a.isDelayed = true
-	// A repeat must have the same fields, even if the sidecar was upgraded meanwhile.
-	if a.stream == nil || !a.stream.isOld {
-		s, err := a.keeper.connect(ctx, c)
-		if err != nil {
-			a.isBuffered = s != nil && s.isBuffered
-			return granted, notSent, err
-		}
-		a.stream = s
-	}
-	if a.stream.isOld {
-		request.Wait, from = min(request.Wait, waitMax), origin{}
-	} else {
-		path += "?client=" + a.stream.clientID
-	}
-	put, err := a.keeper.sidecar.newRequest(ctx, "PUT", path, request.body(from))
-	if err != nil {
-		return granted, notSent, err
-	}
-	copyTraceContext(put.Header, a.trace)
-	if a.request.Candidate {
-		put.Header.Set("Prefer", "candidate")
-	}
-	granted.sent = time.Now()
-	status, err = a.keeper.sidecar.exchange(put, &granted)
-	return granted, status, err
 }
 
 // refresh asks again after a wait: the times of the answer count from the grant, and nobody knows when that was.
-func (a *acquisition) refresh(ctx context.Context, granted claimState) (claimState, error) {
+func (a *acquisition) refresh(ctx context.Context, granted claimState) (now claimState, err error) {
 	id, waited := granted.ClaimID, time.Since(granted.sent)
 	if granted.State == "granted" && waited < granted.safeFor()/3 && (!a.request.Durable || waited < durableEarlyMax) {
 		return granted, nil
 	}
+	pool := a.keeper.pool
+	if !pool.deadlines.enter(ctx, a.overdue) {
+		return granted, context.Cause(ctx)
+	}
+	defer func() { pool.deadlines.leave(err) }()
 	// A full sidecar of an earlier release admits only the renewal. For a durable claim that costs a commit, so a read comes
 	// first. The read shows no safe time if the sidecar has restarted since the grant.
 	if a.request.Durable {
-		if now, err := a.keeper.sidecar.show(ctx, id); err == nil && now.SafeForMs > 0 || CodeOf(err) == CodeClaimLost {
+		if now, err := pool.sidecar.show(ctx, id); err == nil && now.SafeForMs > 0 || CodeOf(err) == CodeClaimLost {
 			return now, err
 		}
 	}
-	return a.keeper.sidecar.renew(ctx, id, 0)
+	return pool.sidecar.renew(ctx, id, 0)
 }
 
 // giveBack undoes a claim that the caller does not get. If the DELETE overtakes the claim, the sidecar refuses the claim.
@@ -205,17 +191,17 @@ func (a *acquisition) giveBack(c *claim) {
 		c.forget(true)
 		return
 	}
-	path, wait := claimPath(c.id), giveBackWait
-	if !a.stream.isOld {
-		path += "?unused=true"
+	if a.stream != nil && a.stream.sendsOutcomes {
+		a.keeper.cancelWait(c, a.stream)
 	}
+	path, wait := claimPath(c.id)+"?unused=true", giveBackWait
 	if c.durable {
 		wait = durableGiveBackWait
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		defer cancel()
-		c.forget(hasEnded(c.keeper.sidecar.cleanUp(path)))
+		c.forget(hasEnded(c.keeper.pool.cleanUp(path)))
 	}()
 	pause(ctx, wait)
 }

@@ -20,17 +20,12 @@ type blockStack struct {
 	locks []*Lock
 }
 
-// isInBlock reports whether this goroutine runs the work of a block.
-func isInBlock() bool {
-	stack, exists := blockStacks.Load(currentGoroutine())
-	return exists && len(stack.(*blockStack).locks) > 0
-}
-
 // WithLock takes the lock, runs work, and releases the lock, also after a panic. Only a durable lock stays. The context of
 // work ends if the lock is lost. WithLock returns the error of work, or else a loss from before the end of work; if work merely
 // returns the error of its context after a loss, it returns the loss. A failed release is logged, and repeated in the background.
 //
-// Once work has begun, the result is never Retryable, even if work returns the error of a nested call.
+// Once work has begun, the result is never Retryable, even if work returns the error of a nested call. An error of your own
+// keeps its type: if it wraps a LockError, WithLock clears Retryable in that LockError itself.
 //
 // If another goroutine releases the lock, the context ends, and the lock stays held until work has returned, but for at
 // most 5 seconds. It is not an error if work then returns the error of its context.
@@ -48,8 +43,7 @@ func (c *Client) WithLock(ctx context.Context, request Request, work func(ctx co
 	if stack.owner == "" || slices.ContainsFunc(stack.locks, (*Lock).endsByItself) {
 		stack.owner = newID()
 	}
-	// The prefix states that no outer block can end while this one waits.
-	lock, err := c.lock(ctx, request, caller, "stack."+stack.owner)
+	lock, err := c.lock(ctx, request, caller, stack)
 	if err != nil {
 		if ctx.Err() != nil || isOutage(err) {
 			stack.owner = ""
@@ -120,7 +114,7 @@ func (l *Lock) releaseAfterWork(loss error) error {
 		return cmp.Or(loss, err)
 	}
 	if !hasEnded(err) {
-		go l.claim.keeper.sidecar.cleanUp(claimPath(l.claim.id))
+		go l.claim.keeper.pool.cleanUp(claimPath(l.claim.id))
 	}
 	slog.Warn("sidelock: cannot release the lock after its work", "claim_id", l.ClaimID, "error", err)
 	return nil

@@ -24,30 +24,27 @@ type claim struct {
 
 	asyncRelease bool
 
-	locks          []*Lock // that are not released; several after a re-entry
-	loss           error
-	releasedByID   error // a loss for the work, but the renewals go on while the work winds down
-	lease          time.Duration
-	deadline       time.Time
-	alarm          *time.Timer // at the deadline; nil until the grant
-	due, halfDue   time.Time   // for an extension of the deadline
-	stream         *stream     // of the last request or renewal
-	needsStream    bool        // counts in keeper.unreleased
-	closeOwnStream func()      // only at an old sidecar
+	locks        []*Lock // that are not released; several after a re-entry
+	loss         error
+	releasedByID error // a loss for the work, but the renewals go on while the work winds down
+	lease        time.Duration
+	deadline     time.Time
+	alarm        *time.Timer // at the deadline; nil until the grant
+	due, halfDue time.Time   // for an extension of the deadline
+	stream       *stream     // of the last request or renewal
+	needsStream  bool        // counts in keeper.unreleased
 }
 
 func (c *claim) is(other *claim) bool { return c == other }
 
 func (c *claim) isGranted() bool { return c.alarm != nil }
 
-func (c *claim) isBoundTo(s *stream) bool { return c.stream == s || c.closeOwnStream != nil }
-
 // start returns the lock of a claim that was granted under the stream s.
 func (c *claim) start(ctx context.Context, granted claimState, s *stream) (*Lock, error) {
 	k := c.keeper
 	k.mutex.Lock()
+	defer k.mutex.Unlock()
 	if c.loss != nil {
-		defer k.mutex.Unlock()
 		return nil, c.loss
 	}
 	c.stream, c.lease = s, time.Duration(granted.ExpiresInMs)*time.Millisecond
@@ -57,22 +54,12 @@ func (c *claim) start(ctx context.Context, granted claimState, s *stream) (*Lock
 	if c.reentry.goroutine != "" {
 		k.reentrant[c.reentry] = c
 	}
-	var bound <-chan struct{}
 	switch {
 	case c.durable:
 		k.durable[c.id] = append(k.durable[c.id], c)
 		c.leaveStream()
-	case s.isOld:
-		bound = c.openOwnStream()
 	case s != k.stream:
 		k.wakeBy(time.Now())
-	}
-	k.mutex.Unlock()
-	if bound != nil {
-		select {
-		case <-bound:
-		case <-lock.ctx.Done():
-		}
 	}
 	return lock, nil
 }
@@ -131,9 +118,6 @@ func (c *claim) lose(loss error) {
 	c.stopKeeping()
 	for _, lock := range c.locks {
 		lock.end(loss)
-	}
-	if c.closeOwnStream != nil {
-		time.AfterFunc(c.lease, c.closeOwnStream)
 	}
 	if c.needsStream && c.isGranted() { // the app may never release it
 		time.AfterFunc(c.lease, func() {
@@ -195,15 +179,15 @@ func (c *claim) acceptRenewal(now claimState, err error) error {
 // release ends the claim at the sidecar, and returns the sidecar's answer.
 func (c *claim) release(isLost bool) (err error) {
 	path := claimPath(c.id)
-	if s := c.stream; !c.durable && !s.isOld { // final, since the claim is no longer kept
-		path += "?client=" + s.clientID // saves the event of this release
+	if !c.durable { // c.stream is final, since the claim is no longer kept
+		path += "?client=" + c.stream.clientID // saves the event of this release
 	}
 	if isLost {
-		ctx, cancel := context.WithTimeout(context.Background(), lostReleaseMax)
-		defer cancel()
-		err = claimError(c.keeper.sidecar.askWithHeader(ctx, "DELETE", path, c.lossHeader(), nil, nil))
+		ctx, limit := withTimeout(context.Background(), lostReleaseMax, context.DeadlineExceeded)
+		defer limit.stop()
+		err = c.keeper.pool.delete(ctx, limit, path, c.lossHeader())
 	} else {
-		err = c.keeper.sidecar.release(path, c.asyncRelease)
+		err = c.keeper.pool.release(path, c.asyncRelease)
 	}
 	c.forget(hasEnded(err))
 	return err
@@ -228,9 +212,7 @@ func (c *claim) forget(ended bool) {
 	defer c.keeper.mutex.Unlock()
 	c.stopKeeping()
 	c.leaveStream()
-	if c.closeOwnStream != nil {
-		c.closeOwnStream() // only now: the sidecar takes a closed connection for the holder's death
-	} else if !ended {
+	if !ended {
 		c.keeper.abandon(c)
 	}
 }

@@ -59,7 +59,8 @@ type Client struct {
 }
 
 // New returns a client of the sidecar at http://HOST:PORT, https://HOST[:PORT] or unix:PATH. For "", that is SIDELOCK_URL, or else
-// http://127.0.0.1:5625. While a server of sidelocktest.StartAsDefault runs, "" means that server.
+// http://127.0.0.1:5625. While a server of sidelocktest.StartAsDefault runs, "" means that server. A path in an http or https
+// address is the prefix of all routes.
 func New(url string) *Client {
 	client := &Client{
 		TokenFile:    os.Getenv("SIDELOCK_API_TOKEN_FILE"),
@@ -84,7 +85,7 @@ func (c *Client) Lock(ctx context.Context, request Request) (*Lock, error) {
 	if request.Reentrant || !c.NoHolderInfo {
 		caller = currentGoroutine()
 	}
-	return c.lock(ctx, request, caller, "")
+	return c.lock(ctx, request, caller, nil)
 }
 
 // TryLock is like Lock, but returns nil and no error if others have the lock until the end of the wait.
@@ -97,12 +98,20 @@ func (c *Client) TryLock(ctx context.Context, request Request) (*Lock, error) {
 	return lock, err
 }
 
-func (c *Client) lock(ctx context.Context, request Request, caller goroutineID, implicitOwner string) (*Lock, error) {
+// lock gets the blocks of the caller, or nil if the claim is not for a block.
+func (c *Client) lock(ctx context.Context, request Request, caller goroutineID, stack *blockStack) (*Lock, error) {
 	request, err := request.resolveFields()
 	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 		return nil, err
 	}
-	call := acquisition{keeper: c.keeper(), request: request, origin: origin{ImplicitOwner: implicitOwner}}
+	call := acquisition{keeper: c.keeper(), request: request}
+	if stack != nil {
+		call.origin.ImplicitOwner = "stack." + stack.owner // the prefix states that no outer block can end while this one waits
+	}
+	// Only a wait without a limit gets CodeDeadlock if a block asks for the lock of its outer block.
+	if stack == nil || len(stack.locks) == 0 || request.Wait <= waitMax {
+		call.callerDeadline, _ = ctx.Deadline()
+	}
 	if request.ReentrantByContext || request.Reentrant {
 		if call.reentry, err = call.keeper.newReentryKey(caller, request); err != nil {
 			return nil, err
@@ -142,7 +151,7 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 func (c *Client) Release(claimID string) error {
 	keeper := c.keeper()
 	awaitWork(keeper.stopClaim(claimID)...)
-	return keeper.sidecar.release(claimPath(claimID), false)
+	return keeper.pool.release(claimPath(claimID), false)
 }
 
 // Get reads any other route of the sidecar's API, such as /v1/locks/orders%2F42, into a struct.

@@ -1,7 +1,6 @@
 package sidelock
 
 import (
-	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -24,8 +23,8 @@ func TestFieldsThatAreNotJSONAreRefused(t *testing.T) {
 }
 
 func TestRefusalHasTheDelayInBothUnits(t *testing.T) {
-	body := io.NopCloser(strings.NewReader(`{"code": "overloaded", "retry_after_ms": 2000}`))
-	if err := refusal(&http.Response{Body: body}); err.RetryAfterMs != 2000 || err.RetryAfter != 2*time.Second {
+	body := strings.NewReader(`{"code": "overloaded", "retry_after_ms": 2000}`)
+	if err := refusal(http.StatusTooManyRequests, body); err.RetryAfterMs != 2000 || err.RetryAfter != 2*time.Second {
 		t.Fatalf("%#v", err)
 	}
 }

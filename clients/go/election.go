@@ -109,8 +109,12 @@ func (e *Election) Observe(ctx context.Context, changed func(leader *Holder)) er
 		}
 	}
 	for {
-		if events, err := e.client.keeper().sidecar.openEvents(ctx, path+"/events", nil); err == nil {
-			readEvents(events, handle)
+		sidecar := e.client.keeper().sidecar
+		if events, err := sidecar.openEvents(ctx, path+"/events", nil); err == nil {
+			if cause := readEvents(events.Body, handle); ctx.Err() == nil {
+				sidecar.warnOfBreak(cause)
+				sidecar.transport.CloseIdleConnections() // they may be dead, too
+			}
 		} else if !isRetryable(err) {
 			return err
 		}

@@ -4,8 +4,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"reflect"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -52,17 +56,33 @@ func (e LockError) withoutRetry() *LockError {
 	return &e
 }
 
-// afterWork is the error of a block whose work has returned err. It leaves err unchanged, because other goroutines may share it.
+// afterWorkMutex lets several blocks return the same error.
+var afterWorkMutex sync.Mutex
+
+// afterWork is the error of a block whose work has returned err. It leaves err unchanged if it can, because other goroutines may
+// share it.
 func afterWork(err error) error {
 	var inner *LockError
+	if !errors.As(err, &inner) || inner == nil {
+		return err
+	}
+	afterWorkMutex.Lock()
+	defer afterWorkMutex.Unlock()
 	switch {
-	case !errors.As(err, &inner) || inner == nil || !inner.Retryable:
+	case !inner.Retryable:
 		return err
 	case err == error(inner):
 		return inner.withoutRetry()
+	case reflect.TypeOf(err) == errorfType:
+		return &workError{err, inner.withoutRetry()}
 	}
-	return &workError{err, inner.withoutRetry()}
+	// The caller may assert the type of err, so no wrapper can stand between errors.As and inner.
+	inner.Retryable, inner.RetryAfter, inner.RetryAfterMs = false, 0, 0
+	return err
 }
+
+// errorfType is the type of the result of fmt.Errorf with one %w. It is private, so no caller asserts it.
+var errorfType = reflect.TypeOf(fmt.Errorf("%w", ErrReleased))
 
 // workError makes errors.As find final in place of the retryable LockError that the work has wrapped.
 type workError struct {
@@ -82,7 +102,7 @@ func CodeOf(err error) string {
 	return ""
 }
 
-func refusal(answer *http.Response) *LockError {
+func refusal(status int, body io.Reader) *LockError {
 	var problem struct {
 		Code, Detail, State, Reason string
 		Retryable                   bool
@@ -90,9 +110,9 @@ func refusal(answer *http.Response) *LockError {
 		TraceID                     string `json:"trace_id"`
 		Holder                      *ClaimSummary
 	}
-	if json.NewDecoder(answer.Body).Decode(&problem); problem.Code == "" {
-		detail := answer.Status + " without a problem: is this a sidecar?"
-		return &LockError{Code: CodeSidecarUnreachable, Detail: detail, Retryable: answer.StatusCode >= 500}
+	if json.NewDecoder(body).Decode(&problem); problem.Code == "" {
+		detail := fmt.Sprintf("%d %s without a problem: is this a sidecar?", status, http.StatusText(status))
+		return &LockError{Code: CodeSidecarUnreachable, Detail: detail, Retryable: status >= 500 || status == http.StatusTooManyRequests}
 	}
 	if problem.Code == CodeClaimLost {
 		return lost(cmp.Or(problem.Reason, problem.State)).inTrace(problem.TraceID)

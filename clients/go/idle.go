@@ -19,6 +19,7 @@ func (k *keeper) watchIdle(s *stream, after time.Duration) {
 			k.watchIdle(s, left)
 		default:
 			k.closeStream()
+			go k.renewals.transport.CloseIdleConnections()
 		}
 	})
 }
@@ -31,10 +32,16 @@ func (k *keeper) closeUnused() {
 		k.closeStream()
 	}
 	k.mutex.Unlock()
-	k.sidecar.transport.CloseIdleConnections()
+	k.closeIdleConnections()
 	if isUnused {
 		k.renewals.transport.CloseIdleConnections()
 	}
+}
+
+// closeIdleConnections spares the connection of the renewals.
+func (k *keeper) closeIdleConnections() {
+	k.sidecar.transport.CloseIdleConnections()
+	k.pool.sidecar.transport.CloseIdleConnections()
 }
 
 // closeStream would end all claims of the stream. The caller holds the mutex, so no new claim can find it.

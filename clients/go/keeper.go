@@ -15,15 +15,16 @@ var keepers sync.Map
 
 // keeper keeps the claims of this process at one sidecar bound to a stream, and extends their deadlines in rounds.
 type keeper struct {
-	sidecar  *sidecar
-	renewals *sidecar // for the rounds, so that no waiting call takes their connection
+	sidecar  *sidecar // for streams, and for requests without a limit on connections
+	pool     *limitedPool
+	renewals *sidecar // for the rounds, so that no other request takes their connection
 
 	mutex      sync.Mutex // also guards the claims and their locks; never held during I/O
 	stream     *stream
 	claims     map[string]*claim   // requested or held, and not durable
 	durable    map[string][]*claim // held; each Client.Renew of an id adds one
 	reentrant  map[reentryKey]*claim
-	abandoned  []string  // ids that the sidecar has yet to unbind
+	abandoned  []string  // ids that the sidecar has yet to unbind or cancel
 	unreleased int       // claims that need the stream, including lost ones for a lease: their work may still be winding down
 	usedAt     time.Time // when a claim last stopped needing the stream
 	timer      *time.Timer
@@ -40,7 +41,8 @@ func sharedKeeper(at endpoint) *keeper {
 			durable:   map[string][]*claim{},
 			reentrant: map[reentryKey]*claim{},
 		}
-		fresh.renewals = fresh.sidecar.withOwnConnections()
+		fresh.pool, fresh.renewals = newLimitedPool(fresh.sidecar), fresh.sidecar.withOwnConnections()
+		fresh.renewals.transport.IdleConnTimeout = 0 // the connection ends with the stream
 		found, _ = keepers.LoadOrStore(at, fresh)
 	}
 	return found.(*keeper)
@@ -82,6 +84,17 @@ func (k *keeper) abandon(c *claim) {
 	}
 }
 
+// cancelWait ends the wait of a claim on the stream s. One renewal cancels a thousand waits, long before their DELETEs have had
+// their turns. The waits of a retired stream end when it is closed.
+func (k *keeper) cancelWait(c *claim, s *stream) {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	if k.stream == s {
+		k.abandoned = append(k.abandoned, c.id)
+		k.wakeBy(time.Now())
+	}
+}
+
 // wakeBy plans a round, unless one comes earlier. The caller holds the mutex.
 func (k *keeper) wakeBy(at time.Time) {
 	if k.inRound || !k.wakeAt.IsZero() && !at.Before(k.wakeAt) {
@@ -106,7 +119,7 @@ func (k *keeper) round() {
 	if err != nil {
 		return
 	}
-	batched, single, abandoned := k.takeDue(s)
+	batched, abandoned := k.takeDue(s)
 	for len(batched)+len(abandoned) > 0 {
 		renew := min(len(batched), batchMax)
 		abandon := min(len(abandoned), batchMax-renew)
@@ -114,12 +127,6 @@ func (k *keeper) round() {
 			return
 		}
 		batched, abandoned = batched[renew:], abandoned[abandon:]
-	}
-	for _, id := range single {
-		now, err := k.renewals.show(context.Background(), id)
-		if k.report(id, err); err == nil {
-			k.extend(id, s, now.deadline())
-		}
 	}
 }
 
@@ -145,7 +152,7 @@ func (k *keeper) endRound() {
 	for _, c := range k.claims {
 		switch {
 		case !c.isGranted():
-		case !c.isBoundTo(k.stream) || c.due.Before(soon):
+		case c.stream != k.stream || c.due.Before(soon):
 			k.wakeBy(soon)
 		default:
 			k.wakeBy(c.due)
@@ -154,28 +161,18 @@ func (k *keeper) endRound() {
 }
 
 // takeDue also takes the claims that are half way to being due, so that batches form.
-func (k *keeper) takeDue(s *stream) (batched, single, abandoned []string) {
+func (k *keeper) takeDue(s *stream) (batched, abandoned []string) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	now := time.Now()
 	for id, c := range k.claims {
-		if !c.isGranted() || c.isBoundTo(s) && now.Before(c.halfDue) || c.check() != nil {
+		if !c.isGranted() || c.stream == s && now.Before(c.halfDue) || c.check() != nil {
 			continue
 		}
-		if s.isOld && c.closeOwnStream == nil { // the sidecar was rolled back
-			c.openOwnStream()
-		}
-		if c.closeOwnStream == nil {
-			batched = append(batched, id)
-		} else {
-			single = append(single, id)
-		}
+		batched = append(batched, id)
 		c.planExtension() // in case this one fails
 	}
-	if s.isOld {
-		k.abandoned = nil
-	}
-	return batched, single, k.abandoned
+	return batched, k.abandoned
 }
 
 // renewBatch expects that abandon is the start of k.abandoned.

@@ -11,7 +11,7 @@ func TestReentrantFailsWithTheReasonIfTheGoroutineIsUnknown(t *testing.T) {
 		t.Error("the stack dump of this runtime has another format")
 	}
 	caller := goroutineOf([]byte("task #7 [running]:"))
-	_, err := New("unix:"+t.TempDir()+"/none").lock(context.Background(), Request{Lock: "a", Reentrant: true}, caller, "")
+	_, err := New("unix:"+t.TempDir()+"/none").lock(context.Background(), Request{Lock: "a", Reentrant: true}, caller, nil)
 	if CodeOf(err) != CodeInvalidRequest || !strings.Contains(err.Error(), "ReentrantByContext") {
 		t.Error(err)
 	}

@@ -8,7 +8,7 @@ const retiredCheckEvery = time.Second
 // retire replaces a stream whose id a sidecar does not know. The address may lead to a new sidecar while the old one still
 // has the stream, so the stream stays open as long as a claim on it waits, is held, or has a deadline in the future.
 func (k *keeper) retire(s *stream) {
-	k.sidecar.transport.CloseIdleConnections() // they may lead to the old sidecar
+	k.closeIdleConnections() // they may lead to the old sidecar
 	k.renewals.transport.CloseIdleConnections()
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
@@ -36,5 +36,5 @@ func (k *keeper) isNeeded(s *stream, wasGranted map[*claim]bool) bool {
 			return true
 		}
 	}
-	return false
+	return !s.pending.isEmpty() // durable claims wait on it, too
 }

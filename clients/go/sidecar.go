@@ -16,15 +16,15 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"sidelock.dev/go/internal/testhook"
 )
 
 const (
 	answerMax          = 5 * time.Second       // for a request that waits for no lock; the sidecar holds none back for longer than 3 s
 	retryEvery         = 50 * time.Millisecond // between two requests about one claim, at least
-	idleConnectionsMax = 64                    // waitQueue limits those in use
-	cleanupsMax        = 16                    // requests at a time, because thousands of calls can be cancelled at once
-	cleanupMax         = time.Minute           // how long the client tries to delete a claim in the background
-	lineBytesMax       = 16 << 20              // an event of a lock with many holders and a full queue is far below
+	idleConnectionsMax = 64
+	lineBytesMax       = 16 << 20 // an event of a lock with many holders and a full queue is far below
 )
 
 // endpoint is a sidecar as the user names it.
@@ -37,16 +37,16 @@ type endpoint struct {
 // sidecar sends HTTP requests over a pool of connections.
 type sidecar struct {
 	endpoint
-	url       string // empty if the address is invalid
-	transport *http.Transport
-	cleanups  chan struct{}           // a semaphore
-	lastToken *atomic.Pointer[[]byte] // from the token file
+	url          string // empty if the address is invalid
+	transport    *http.Transport
+	lastToken    *atomic.Pointer[[]byte] // from the token file
+	breakWarning *rareWarning
 }
 
 func newSidecar(at endpoint) *sidecar {
 	// Ignores HTTP_PROXY and HTTPS_PROXY.
 	transport := &http.Transport{MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleMax, DisableCompression: true}
-	s := &sidecar{endpoint: at, transport: transport, cleanups: make(chan struct{}, cleanupsMax), lastToken: new(atomic.Pointer[[]byte])}
+	s := &sidecar{endpoint: at, transport: transport, lastToken: new(atomic.Pointer[[]byte]), breakWarning: new(rareWarning)}
 	if path, isUnix := strings.CutPrefix(at.address, "unix:"); isUnix {
 		s.url = "http://localhost"
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -55,6 +55,7 @@ func newSidecar(at endpoint) *sidecar {
 	} else if place, err := url.Parse(at.address); err == nil &&
 		(place.Scheme == "http" && place.Host != "" || place.Scheme == "https" && place.Hostname() != "") {
 		s.url = strings.TrimRight(at.address, "/")
+		transport.DialContext = tcpDialer.DialContext
 		transport.DialTLSContext = (&tlsDialer{caFile: at.caFile}).dial
 	}
 	return s
@@ -101,22 +102,22 @@ const (
 	noAnswer = 0
 )
 
-// exchange sends a request, and decodes a good answer unless into is nil.
+// exchange sends a request, and decodes a good answer unless into is nil. A 202 may have no body.
 func (s *sidecar) exchange(request *http.Request, into any) (status int, err error) {
 	answer, err := s.transport.RoundTrip(request)
 	if err != nil {
 		if isFailedDial(err) {
 			return notSent, s.unreachable(err)
 		}
-		return noAnswer, s.unreachable(err)
+		return noAnswer, s.unreachable(cmp.Or(context.Cause(request.Context()), err))
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode >= 300 {
 		defer io.Copy(io.Discard, answer.Body) // else the connection is not used again
-		return answer.StatusCode, refusal(answer)
+		return answer.StatusCode, refusal(answer.StatusCode, answer.Body)
 	}
 	body, err := io.ReadAll(answer.Body)
-	if err == nil && into != nil {
+	if err == nil && into != nil && (len(body) > 0 || answer.StatusCode != http.StatusAccepted) {
 		err = json.Unmarshal(body, into)
 	}
 	if err != nil {
@@ -149,8 +150,8 @@ func (s *sidecar) ask(ctx context.Context, method, path string, body []byte, int
 }
 
 func (s *sidecar) askWithHeader(ctx context.Context, method, path string, header http.Header, body []byte, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, answerMax)
-	defer cancel()
+	ctx, limit := withTimeout(ctx, answerMax, context.DeadlineExceeded)
+	defer limit.stop()
 	request, err := s.newRequest(ctx, method, path, body)
 	if err != nil {
 		return err
@@ -162,7 +163,7 @@ func (s *sidecar) askWithHeader(ctx context.Context, method, path string, header
 }
 
 // openEvents returns as soon as a stream of Server-Sent Events begins. The end of ctx closes it.
-func (s *sidecar) openEvents(ctx context.Context, path string, header http.Header) (io.ReadCloser, error) {
+func (s *sidecar) openEvents(ctx context.Context, path string, header http.Header) (*http.Response, error) {
 	request, err := s.newRequest(ctx, "GET", path, nil)
 	if err != nil {
 		return nil, err
@@ -175,20 +176,46 @@ func (s *sidecar) openEvents(ctx context.Context, path string, header http.Heade
 	}
 	if answer.StatusCode >= 300 {
 		defer answer.Body.Close()
-		return nil, refusal(answer)
+		return nil, refusal(answer.StatusCode, answer.Body)
 	}
-	return answer.Body, nil
+	return answer, nil
 }
 
-// readEvents handles the data of each event that decodes as a T, until the stream ends.
-func readEvents[T any](events io.ReadCloser, handle func(T)) {
+// readEvents handles the data of each event that decodes as a T. It returns only when the stream has ended, with the cause: to
+// close a client's stream earlier would free its locks.
+func readEvents[T any](events io.ReadCloser, handle func(T)) error {
 	defer events.Close()
-	lines := bufio.NewScanner(events)
-	for lines.Buffer(nil, lineBytesMax); lines.Scan(); {
-		var event T
-		if data, isData := bytes.CutPrefix(lines.Bytes(), []byte("data:")); isData && json.Unmarshal(data, &event) == nil {
-			handle(event)
+	for lines := bufio.NewReader(events); ; {
+		line, err := readLine(lines)
+		if err != nil {
+			return err
 		}
+		if data, isData := bytes.CutPrefix(line, []byte("data:")); isData {
+			var event T
+			if json.Unmarshal(data, &event) == nil {
+				handle(event)
+			}
+		}
+	}
+}
+
+// readLine drops the end of a line that is longer than lineBytesMax.
+func readLine(lines *bufio.Reader) (line []byte, err error) {
+	for {
+		part, err := lines.ReadSlice('\n')
+		if len(line) < lineBytesMax {
+			line = append(line, part...)
+		}
+		if err != bufio.ErrBufferFull {
+			return line, err
+		}
+	}
+}
+
+// warnOfBreak is for a stream that this package has not closed.
+func (s *sidecar) warnOfBreak(cause error) {
+	if !testhook.HasEnded(s.url) {
+		s.breakWarning.log("sidelock: the connection to the sidecar broke", "address", s.address, "error", cause)
 	}
 }
 
@@ -257,27 +284,6 @@ func (s *sidecar) refresh(ctx context.Context, renewed claimState) claimState {
 		return now
 	}
 	return renewed
-}
-
-func (s *sidecar) release(path string, async bool) error {
-	var header http.Header
-	if async {
-		header = http.Header{"Prefer": {"respond-async"}}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
-	defer cancel()
-	return claimError(retry(ctx, func() error { return s.askWithHeader(ctx, "DELETE", path, header, nil, nil) }))
-}
-
-// cleanUp deletes a claim for which no caller waits.
-func (s *sidecar) cleanUp(path string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), cleanupMax)
-	defer cancel()
-	return claimError(retry(ctx, func() error {
-		s.cleanups <- struct{}{}
-		defer func() { <-s.cleanups }()
-		return s.ask(ctx, "DELETE", path, nil, nil)
-	}))
 }
 
 // retry repeats a request while a sidecar that restarts cannot answer it, until ctx ends.

@@ -4,28 +4,29 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"io"
+	"errors"
 	"net/http"
+	"strings"
 	"time"
 )
 
-// probeEvery is how often the client checks whether an old sidecar was upgraded.
-const probeEvery = 10 * time.Second
+var errStreamBroken = errors.New("the event stream broke")
 
 // streamBeginMax is how long a stream may take to begin, before and again after the sidecar has answered a later request.
 const streamBeginMax = 2 * time.Second
 
-// stream is the connection to which the claims of this process are bound. The sidecar reports losses on it, and takes its
-// end for the death of the process.
+// stream is the connection to which the claims of this process are bound. The sidecar reports losses and outcomes on it, and
+// takes its end for the death of the process.
 type stream struct {
-	clientID   string
-	connection context.Context // ends with hangUp
-	hangUp     func()
-	idle       *time.Timer   // guarded by the keeper's mutex
-	opened     chan struct{} // closed once the fields below are set
-	err        error
-	isOld      bool // the sidecar has no such streams, so each claim needs its own
-	isBuffered bool // err is about a proxy that holds the stream back
+	clientID      string
+	connection    context.Context // ends with hangUp
+	hangUp        func()
+	idle          *time.Timer // guarded by the keeper's mutex
+	pending       pendingOutcomes
+	opened        chan struct{} // closed once the fields below are set
+	err           error
+	sendsOutcomes bool // false at a sidecar before 0.7.0
+	isBuffered    bool // err is about a proxy that holds the stream back
 }
 
 // newID returns an id that nobody can guess.
@@ -62,37 +63,47 @@ func (k *keeper) connect(ctx context.Context, toSend *claim) (*stream, error) {
 
 func (k *keeper) follow(s *stream) {
 	events, err := k.sidecar.openClientStream(s)
-	if CodeOf(err) == CodeNotFound {
-		s.isOld = true
-		time.AfterFunc(probeEvery, func() { k.disconnect(s) })
-	} else if err != nil {
+	if err != nil {
 		s.err = err
 		k.disconnect(s)
+		close(s.opened)
+		return
 	}
+	s.sendsOutcomes = strings.Contains(strings.Join(events.Header.Values("Preference-Applied"), ","), "stream-outcomes")
 	close(s.opened)
-	if err == nil {
-		k.readUntilEnd(events)
-		k.disconnect(s)
+	go k.renewals.ask(s.connection, "GET", "/livez", nil, nil) // opens their connection: the process may have no file left later
+	cause := readEvents(events.Body, func(event streamEvent) {
+		if event.RequestID != "" {
+			s.pending.deliver(event.outcome)
+		} else {
+			k.report(event.ClaimID, event.loss())
+		}
+	})
+	if s.connection.Err() == nil {
+		k.sidecar.warnOfBreak(cause)
+		k.closeIdleConnections() // they may be dead, too
+		k.renewals.transport.CloseIdleConnections()
 	}
+	k.disconnect(s)
 }
 
-// readUntilEnd reports losses, and returns only when the stream has ended: an earlier close would free its locks.
-func (k *keeper) readUntilEnd(events io.ReadCloser) {
-	defer events.Close()
-	readEvents(io.NopCloser(events), func(event claimState) { k.report(event.ClaimID, event.loss()) })
-	io.Copy(io.Discard, events) // after a line that is too long, the renewals report the losses
+// streamEvent is an outcome, or the end of a claim.
+type streamEvent struct {
+	outcome
+	claimState
 }
 
 // openClientStream fails if the sidecar answers other requests while the stream does not begin. For a sidecar that hangs,
 // it warns and waits. After an error, the caller ends the stream's connection.
-func (s *sidecar) openClientStream(of *stream) (io.ReadCloser, error) {
-	var events io.ReadCloser
+func (s *sidecar) openClientStream(of *stream) (*http.Response, error) {
+	var events *http.Response
 	var err error
 	opening, opened := context.WithCancel(context.Background())
 	go func() {
 		defer opened()
-		// Without the header, a frozen process would keep its locks, which it counts as lost.
-		events, err = s.openEvents(of.connection, "/v1/clients/"+of.clientID+"/events", http.Header{"Prefer": {"require-renewals"}})
+		// Without renewals, a frozen process would keep its locks, which it counts as lost.
+		header := http.Header{"Prefer": {"require-renewals, stream-outcomes"}}
+		events, err = s.openEvents(of.connection, "/v1/clients/"+of.clientID+"/events", header)
 	}()
 	if pause(opening, streamBeginMax) {
 		silence := s.ask(opening, "GET", "/livez", nil, nil)
@@ -105,6 +116,10 @@ func (s *sidecar) openClientStream(of *stream) (io.ReadCloser, error) {
 		}
 	}
 	<-opening.Done()
+	if CodeOf(err) == CodeNotFound {
+		detail := "the sidecar at " + s.address + " is older than 0.2.0 and must be upgraded, or the address has a wrong path"
+		return nil, &LockError{Code: CodeSidecarUnreachable, Detail: detail}
+	}
 	return events, err
 }
 
@@ -122,24 +137,4 @@ func (k *keeper) disconnect(s *stream) {
 func (k *keeper) replaceStream() {
 	k.forgetStream()
 	k.wakeBy(time.Now().Add(retryEvery / 10)) // soon: a sidecar that still runs may have ended the claims
-}
-
-// openOwnStream binds a claim at an old sidecar, also after each restart. The channel closes after the first attempt.
-// The caller holds the keeper's mutex.
-func (c *claim) openOwnStream() <-chan struct{} {
-	connection, hangUp := context.WithCancel(context.Background())
-	c.closeOwnStream = hangUp
-	tried := make(chan struct{})
-	go func() {
-		for first := true; first || pause(connection, retryEvery) && c.keeper.keeps(c); first = false {
-			events, err := c.keeper.sidecar.openEvents(connection, claimPath(c.id)+"/events?bind=true", nil)
-			if first {
-				close(tried)
-			}
-			if c.keeper.report(c.id, claimError(err)); err == nil {
-				c.keeper.readUntilEnd(events)
-			}
-		}
-	}()
-	return tried
 }

@@ -30,8 +30,7 @@ type tlsDialer struct {
 func (d *tlsDialer) dial(ctx context.Context, network, address string) (connection net.Conn, err error) {
 	roots, err := d.loadRoots()
 	if err == nil {
-		// net/http lets a dial outlive its request.
-		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 2 * answerMax}, Config: &tls.Config{RootCAs: roots}}
+		dialer := tls.Dialer{NetDialer: &tcpDialer, Config: &tls.Config{RootCAs: roots}}
 		connection, err = dialer.DialContext(ctx, network, address)
 	}
 	if err != nil && !isFailedDial(err) {

@@ -50,7 +50,7 @@ func beginTerm(ctx context.Context, client *sidelock.Client, name string, record
 		var taken lease.Lease
 		request.TTL = t.duration
 		taken, err = lease.Take(ctx, client, request, 0)
-		t.lock, t.release, t.isDurable = taken.Lock, taken.Release, taken.IsDurable
+		t.lock, t.release, t.isDurable = taken.Lock, taken.Release, true
 	}
 	if err != nil {
 		return nil, err

@@ -4,6 +4,8 @@ package sidelocktest_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"syscall"
 	"testing"
@@ -20,18 +22,27 @@ func limitFiles(t *testing.T, limit uint64) {
 	t.Cleanup(func() { must(0, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &before)) })
 }
 
-func TestMoreWaitersThanFilesAllFinish(t *testing.T) {
-	server := sidelocktest.Start(t)
-	client, other := server.Client, server.Hold(t, sidelock.Request{Lock: "a"})
+func TestMoreWaitersThanFilesAllWaitAtTheSidecarAndDelayNoHolder(t *testing.T) {
+	const waiters = 600
 	limitFiles(t, 256)
+	client := sidelocktest.Start(t).Client
+	hot := sidelock.Request{Lock: "hot", Wait: hour}
+	holder := must(client.Lock(background, hot))
 	var results []<-chan error
-	for range 300 {
-		results = append(results, inBackground(func() error { return client.WithLock(background, sidelock.Request{Lock: "a", Wait: hour}, noWork) }))
+	for number := range waiters {
+		results = append(results, inBackground(func() error {
+			return client.WithLock(background, sidelock.Request{Lock: fmt.Sprint("accounts/", number)}, func(ctx context.Context, _ *sidelock.Lock) error {
+				return client.WithLock(ctx, hot, noWork)
+			})
+		}))
 	}
-	untilQueueHas(client, "a", 128)
-	expectError(t, client.WithLock(background, sidelock.Request{Lock: "a", Wait: time.Millisecond}, noWork), "open files (256)")
-	must(0, client.WithLock(background, sidelock.Request{Lock: "b", Wait: hour}, noWork))
-	must(0, other.Release())
+	untilQueueHas(client, "hot", waiters)
+	must(0, client.WithLock(background, sidelock.Request{Lock: "free", Wait: hour}, noWork))
+	var refused *sidelock.LockError
+	if err := errorOf(client.Lock(background, sidelock.Request{Lock: "hot", Wait: time.Second / 5})); !errors.As(err, &refused) || refused.TraceID == "" {
+		t.Errorf("the sidecar must refuse the call, not the package: %v", err)
+	}
+	must(0, holder.Release())
 	for _, result := range results {
 		must(0, <-result)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,6 +26,7 @@ func TestAWaitGoesOnIfItsGrantHasExpiredUnread(t *testing.T) {
 	proxy := relay.Start(t, server.URL, func(w http.ResponseWriter, r *http.Request) (hasAnswered bool) {
 		if r.Method == "PUT" {
 			once.Do(func() {
+				r.Header.Del("Prefer") // the grant comes in the response, however slow it is
 				grant := httptest.NewRecorder()
 				httputil.NewSingleHostReverseProxy(must(url.Parse(server.URL))).ServeHTTP(grant, r)
 				other := must(server.Client.Lock(background, request))
@@ -58,6 +60,36 @@ func TestAProxyThatBuffersStreamsIsNamed(t *testing.T) {
 	if sidelock.CodeOf(err) != sidelock.CodeSidecarUnreachable || !strings.Contains(err.Error(), "proxy") {
 		t.Fatal(err)
 	}
+}
+
+func TestTheRateLimitOfAProxyIsAnOutage(t *testing.T) {
+	var claims atomic.Int32
+	proxy := relay.Start(t, sidelocktest.Start(t).URL, func(w http.ResponseWriter, r *http.Request) bool {
+		isLimited := r.Method == "PUT" && claims.Add(1) <= 2
+		if isLimited {
+			http.Error(w, "slow down", http.StatusTooManyRequests)
+		}
+		return isLimited
+	})
+	client := sidelock.New(proxy.URL)
+	if err := errorOf(client.TryLock(background, sidelock.Request{Lock: "a"})); sidelock.CodeOf(err) != sidelock.CodeSidecarUnreachable || !isRetryable(err) {
+		t.Error(err)
+	}
+	must(0, client.WithLock(background, sidelock.Request{Lock: "a", Wait: hour}, noWork))
+	if claims.Load() != 3 {
+		t.Errorf("%d claims were sent", claims.Load())
+	}
+}
+
+func TestThePathOfTheAddressIsKept(t *testing.T) {
+	proxy := relay.Start(t, sidelocktest.Start(t).URL, func(w http.ResponseWriter, r *http.Request) bool {
+		var hasPrefix bool
+		if r.URL.Path, hasPrefix = strings.CutPrefix(r.URL.Path, "/team-a"); !hasPrefix {
+			t.Errorf("%s has no prefix", r.URL.Path)
+		}
+		return false
+	})
+	must(0, sidelock.New(proxy.URL+"/team-a/").WithLock(background, sidelock.Request{Lock: "a"}, noWork))
 }
 
 func TestTheRefusalOfAProxyEndsAWait(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -47,7 +48,6 @@ func TestTheErrorOfANestedCallIsNotRetryableOutsideTheBlock(t *testing.T) {
 	for _, wrap := range []func(error) error{
 		func(err error) error { return err },
 		func(err error) error { return fmt.Errorf("ship: %w", err) },
-		func(err error) error { return errors.Join(errors.New("disk full"), err) },
 	} {
 		var inner error
 		outer := server.Client.WithLock(background, sidelock.Request{Lock: "outer"}, func(ctx context.Context, _ *sidelock.Lock) error {
@@ -56,6 +56,25 @@ func TestTheErrorOfANestedCallIsNotRetryableOutsideTheBlock(t *testing.T) {
 		})
 		if !isRetryable(inner) || isRetryable(outer) || !errors.Is(outer, inner) || sidelock.CodeOf(outer) != sidelock.CodeLockHeld {
 			t.Errorf("%#v has become %#v", inner, outer)
+		}
+	}
+}
+
+type outOfStock struct{ error }
+
+func (e *outOfStock) Unwrap() error { return e.error }
+
+func TestAnErrorOfTheAppKeepsItsTypeAndIsNotRetryable(t *testing.T) {
+	server := sidelocktest.Start(t)
+	server.Hold(t, sidelock.Request{Lock: "inner"})
+	refused := func() error { return errorOf(server.Client.Lock(background, sidelock.Request{Lock: "inner"})) }
+	for _, own := range []error{&outOfStock{refused()}, &outOfStock{fmt.Errorf("ship: %w", refused())}, errors.Join(io.EOF, refused())} {
+		if !isRetryable(own) {
+			t.Fatal(own)
+		}
+		outer := server.Client.WithLock(background, sidelock.Request{Lock: "outer"}, func(context.Context, *sidelock.Lock) error { return own })
+		if outer != own || isRetryable(outer) || sidelock.CodeOf(outer) != sidelock.CodeLockHeld {
+			t.Errorf("%#v has become %#v", own, outer)
 		}
 	}
 }

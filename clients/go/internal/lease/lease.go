@@ -24,8 +24,6 @@ const (
 // Lease is a lock that is renewed until its release.
 type Lease struct {
 	*sidelock.Lock
-	IsDurable bool // false only at a sidecar that has no durable claims
-
 	stopRenewing func()
 }
 
@@ -40,19 +38,14 @@ func Take(ctx context.Context, client *sidelock.Client, request sidelock.Request
 	lock, err := client.Lock(ctx, request)
 	if sidelock.CodeOf(err) == sidelock.CodeInvalidRequest { // a bound that readRule has missed
 		request.TTL = 0
-		if lock, err = client.Lock(ctx, request); sidelock.CodeOf(err) == sidelock.CodeInvalidRequest {
-			request.Durable = false // the sidecar does not know this field
-			lock, err = client.Lock(ctx, request)
-		}
+		lock, err = client.Lock(ctx, request)
 	}
 	if err != nil {
 		return Lease{}, err
 	}
 	renewing, stop := context.WithCancel(context.Background())
-	if request.Durable {
-		go renew(renewing, lock, asked)
-	}
-	return Lease{lock, request.Durable, stop}, nil
+	go renew(renewing, lock, asked)
+	return Lease{lock, stop}, nil
 }
 
 // Release stops the renewals, and calls Finish.

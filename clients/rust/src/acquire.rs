@@ -1,23 +1,21 @@
 //! Takes a lock. However the call ends, the caller has the lock or nobody has.
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use serde_json::{Map, Value};
+use serde_json::{json, Value};
 
-use crate::hold::{duration, is_old, Hold};
+use crate::claim_request::{ClaimRequest, Failure, Grant};
+use crate::client_stream::ClientStream;
+use crate::hold::{duration, Hold};
+use crate::keeper_thread::CallGuard;
 use crate::outage::{is_outage, Outage, FINAL_CODES};
 use crate::race::race;
-use crate::real_time::{sleep, timeout};
-use crate::request::millis;
+use crate::real_time::sleep;
 use crate::session::{random_id, Session};
 use crate::sidecar::RETRY;
-use crate::{block, test_servers, wait_queue, Lock, LockError, Request, FOREVER};
+use crate::{test_servers, Lock, LockError, Request};
 
-/// The sidecar's limit for `wait_ms`.
-const WAIT_MAX: Duration = Duration::from_secs(3_600);
-/// After the end of the wait, until the sidecar counts as hanging.
-const SLACK: Duration = Duration::from_secs(10);
 /// How often an old grant is refreshed. Near the end of a longest hold, every grant is.
 const REFRESHES_MAX: usize = 3;
 
@@ -25,71 +23,31 @@ const REFRESHES_MAX: usize = 3;
 pub(crate) struct Acquisition {
     session: Arc<Session>,
     hold: Arc<Hold>,
-    /// Without the wait.
-    body: Map<String, Value>,
-    headers: String,
-    wait: Duration,
-    /// See [`wait_queue::enter`].
-    queue_key: Option<String>,
-    began: Instant,
+    request: Arc<ClaimRequest>,
+    /// Of the last request. Stays open for its outcome, even if the session has retired it.
+    stream: Option<Arc<ClientStream>>,
     /// Whether the sidecar may have a claim that the app does not know of.
     is_in_doubt: bool,
     outage: Outage,
     is_granted: bool,
     is_async_release: bool,
-}
-
-struct Grant {
-    claim: Value,
-    asked: Instant,
-    client_id: Option<String>,
-}
-
-impl Grant {
-    /// The safe time counts from the grant. After a wait, or if the app's runtime was blocked, nobody knows when that was.
-    fn is_old(&self) -> bool {
-        is_old(self.asked, &self.claim)
-    }
-}
-
-/// Why a request has brought no grant.
-enum Failure {
-    /// The `PUT` was refused, or its connection broke. Has the client id of the request.
-    Put(LockError, Option<String>),
-    /// A step before or after the `PUT` has failed.
-    Other(LockError),
-    /// The time for the whole call is over.
-    TimedOut(LockError),
+    _call: CallGuard,
 }
 
 impl Acquisition {
     pub(crate) fn new(session: Arc<Session>, request: Request, headers: String) -> Self {
-        let queue_key =
-            (!request.must_reach_sidecar()).then(|| session.pool.sidecar.url.clone() + &request.locks().concat());
-        let Request { mut body, is_async_release, .. } = request;
-        let mut has = |flag: &str| body.remove(flag) == Some(Value::Bool(true));
-        let is_endless = has("queue") | has("wait_forever");
-        let wait = match body.get("wait_ms").map(duration).unwrap_or_default() {
-            Duration::ZERO if is_endless => FOREVER,
-            wait => wait,
-        };
-        if !wait.is_zero() {
-            body.remove("wait_ms");
-        }
         let hold = Arc::new(Hold::new(&random_id()));
-        session.register(&hold, is_durable(&body));
+        session.register(&hold, request.is_durable());
         Self {
-            session,
             hold,
-            body,
-            headers,
-            wait,
-            queue_key,
-            began: Instant::now(),
+            request: Arc::new(ClaimRequest::new(session.pool.clone(), request.body, headers)),
+            stream: None,
             is_in_doubt: false,
             outage: Outage::default(),
             is_granted: false,
-            is_async_release,
+            is_async_release: request.is_async_release,
+            _call: session.keeper_thread.begin_call(),
+            session,
         }
     }
 
@@ -105,17 +63,12 @@ impl Acquisition {
     }
 
     async fn acquire(mut self) -> Result<Lock, LockError> {
-        let nested_wait = block::begin_nested_wait();
-        let _ticket = match self.wait.is_zero() {
-            true => None,
-            false => Some(wait_queue::enter(self.queue_key.take(), nested_wait.is_some(), self.wait_left()).await?),
-        };
         let mut grant = self.request_until_decided().await?;
         for _ in 0..REFRESHES_MAX {
             if !grant.is_old() {
                 break;
             }
-            grant = match self.refresh(grant.client_id).await {
+            grant = match self.refresh().await {
                 Some(fresh) => fresh,
                 None => self.request_again().await?,
             };
@@ -126,7 +79,7 @@ impl Acquisition {
         self.hold.extend(grant.asked, &grant.claim["safe_for_ms"]);
         match grant.claim["durable"] == true {
             true => self.session.unregister(&self.hold.claim_id()),
-            false => self.session.keep(&self.hold, grant.client_id.as_deref(), duration(&grant.claim["expires_in_ms"])),
+            false => self.session.keep(&self.hold, self.stream.as_ref().map(|it| &*it.client_id)),
         }
         self.is_granted = true;
         let lock = Lock::new(self.session.clone(), self.hold.clone(), &grant.claim, grant.claim["durable"] == true);
@@ -135,17 +88,17 @@ impl Acquisition {
 
     /// Learns the deadline by a renewal, which a full sidecar of any release admits. A durable renewal costs a commit, so for
     /// such a claim a read comes first.
-    async fn refresh(&self, client_id: Option<String>) -> Option<Grant> {
+    async fn refresh(&self) -> Option<Grant> {
         let is_safe = |claim: &Value| {
             claim["state"] == "granted" && !duration(&claim["safe_for_ms"]).is_zero() && self.hold.loss().is_none()
         };
-        if is_durable(&self.body) {
-            let (target, asked) = (format!("GET /v1/claims/{}", self.hold.claim_id()), Instant::now());
-            if let Some(claim) = self.session.pool.request(&target, None).await.ok().filter(is_safe) {
-                return Some(Grant { claim, asked, client_id });
+        if self.request.is_durable() {
+            let read = self.session.pool.ask_deadline(format!("GET /v1/claims/{}", self.hold.claim_id()), None).await;
+            if let Some((claim, asked)) = read.ok().filter(|(claim, _)| is_safe(claim)) {
+                return Some(Grant { claim, asked });
             }
         }
-        self.renew(client_id).await.ok().filter(|grant| is_safe(&grant.claim))
+        self.renew().await.ok().filter(|grant| is_safe(&grant.claim))
     }
 
     /// Renewals begin when the app has read the grant. If its runtime was blocked for a lease before that, it claims anew.
@@ -163,18 +116,14 @@ impl Acquisition {
         self.give_back();
         self.hold.replace_claim(&random_id());
         self.is_in_doubt = false;
-        self.session.register(&self.hold, is_durable(&self.body));
+        self.session.register(&self.hold, self.request.is_durable());
     }
 
     fn give_back(&self) {
         match self.is_in_doubt {
-            true => self.session.discard(&self.hold, true),
+            true => self.session.cancel(self.hold.claim_id()),
             false => self.session.unregister(&self.hold.claim_id()),
         }
-    }
-
-    fn wait_left(&self) -> Duration {
-        self.wait.saturating_sub(self.began.elapsed())
     }
 
     /// Repeats the request during an outage, while the wait lasts.
@@ -186,8 +135,12 @@ impl Acquisition {
                     Some(loss) => self.pause(loss, true)?,
                     None => return Ok(grant),
                 },
+                Err(Failure::Unsent(error)) => {
+                    self.is_in_doubt = was_in_doubt;
+                    self.pause(error, false)?
+                }
+                Err(Failure::Put(error)) => self.prepare_repeat(error, was_in_doubt)?,
                 Err(Failure::Other(error)) => self.pause(error, false)?,
-                Err(Failure::Put(error, client_id)) => self.prepare_repeat(error, client_id, was_in_doubt)?,
                 Err(Failure::TimedOut(error)) => return Err(error),
             };
             sleep(pause).await;
@@ -199,59 +152,50 @@ impl Acquisition {
 
     async fn request(&mut self) -> Result<Grant, Failure> {
         self.hold.set_client_id(None);
-        let client_id = self.session.client_id().await.map_err(Failure::Other)?;
-        self.hold.set_client_id(client_id.clone());
-        let connection = self.session.pool.connection().await.map_err(Failure::Other)?;
-        let query = client_id.as_ref().map(|id| format!("?client={id}")).unwrap_or_default();
-        let target = format!("PUT /v1/claims/{}{query}", self.hold.claim_id());
-        let left = self.wait_left();
-        let (body, is_long) = (self.body(left, client_id.is_some()), left > WAIT_MAX);
+        self.stream = None;
+        let stream = self.stream.insert(self.session.stream().await.map_err(Failure::Unsent)?);
+        self.hold.set_client_id(Some(stream.client_id.clone()));
         self.is_in_doubt = true;
-        let asked = Instant::now();
-        let answer = self.session.pool.send(connection, &target, &self.headers, Some(&body));
-        match timeout(if is_long { left } else { left + SLACK }, answer).await {
-            // A sidecar that has restarted since the grant promises nothing for a durable claim.
-            Ok(Ok(claim)) if claim["durable"] == true && duration(&claim["safe_for_ms"]).is_zero() => {
-                self.renew(client_id).await
+        let claim_id = self.hold.claim_id();
+        let grant = match self.request.send(&claim_id, Some(stream)).await {
+            // A load balancer may have chosen another sidecar, and any sidecar can serve a durable claim.
+            Err(Failure::Put(error)) if error.is_not_found() && self.request.is_durable() => {
+                self.stream = None;
+                self.request.send(&claim_id, None).await?
             }
-            Ok(Ok(claim)) => Ok(Grant { claim, asked, client_id }),
-            Ok(Err(error)) => Err(Failure::Put(error, client_id)),
-            Err(_) if is_long => Err(Failure::TimedOut(LockError::new("wait-timeout", "the wait is over", true))),
-            Err(_) => Err(Failure::TimedOut(LockError::unreachable(format!("its answer is more than {SLACK:?} late")))),
+            grant => grant?,
+        };
+        // A sidecar that has restarted since the grant promises nothing for a durable claim.
+        match grant.claim["durable"] == true && duration(&grant.claim["safe_for_ms"]).is_zero() {
+            true => self.renew().await.map_err(Failure::Other),
+            false => Ok(grant),
         }
     }
 
-    async fn renew(&self, client_id: Option<String>) -> Result<Grant, Failure> {
-        let (target, asked) = (format!("POST /v1/claims/{}/renew", self.hold.claim_id()), Instant::now());
-        let claim = self.session.pool.request(&target, Some(&Map::new().into())).await.map_err(Failure::Other)?;
-        Ok(Grant { claim, asked, client_id })
+    async fn renew(&self) -> Result<Grant, LockError> {
+        let target = format!("POST /v1/claims/{}/renew", self.hold.claim_id());
+        let (claim, asked) = self.session.pool.ask_deadline(target, Some(json!({}))).await?;
+        Ok(Grant { claim, asked })
     }
 
     /// Returns the pause after a failed `PUT`, or the error if the call fails.
-    fn prepare_repeat(
-        &mut self,
-        error: LockError,
-        client_id: Option<String>,
-        was_in_doubt: bool,
-    ) -> Result<Duration, LockError> {
+    fn prepare_repeat(&mut self, error: LockError, was_in_doubt: bool) -> Result<Duration, LockError> {
         let is_broken = error.is_unreachable();
         self.is_in_doubt = was_in_doubt || is_broken;
-        match (&*error.code, client_id) {
-            // A sidecar of an earlier release ends each wait after an hour.
-            ("wait-timeout", None) if self.wait > WAIT_MAX && !self.wait_left().is_zero() => return Ok(RETRY),
+        match (&*error.code, &self.stream) {
             // A sidecar without a state directory has restarted, and the durable claim is that of its last session.
             ("claim-conflict", _) if was_in_doubt => {
                 self.replace_claim();
                 return Ok(RETRY);
             }
-            (_, Some(client_id)) if error.is_not_found() => {
-                self.session.retire_stream(&client_id);
+            (_, Some(stream)) if error.is_not_found() => {
+                self.session.retire_stream(&stream.client_id);
                 return self.pause(error, true);
             }
             _ if is_broken => self.session.pool.close_idle(), // they may be dead, too
             _ => {}
         }
-        let has_ended = error.reason.is_some() || FINAL_CODES.contains(&&*error.code) && !is_durable(&self.body);
+        let has_ended = error.reason.is_some() || FINAL_CODES.contains(&&*error.code) && !self.request.is_durable();
         let pause = self.pause(error, is_broken)?;
         match has_ended {
             true => self.replace_claim(),
@@ -265,29 +209,10 @@ impl Acquisition {
         // A test server does not come back.
         let is_gone = error.is_unreachable() && !is_stale && test_servers::has_ended(&self.session.pool.sidecar.url);
         match is_outage(&error) && !is_gone {
-            true => self.outage.pause(&error, self.wait_left(), is_stale).ok_or(error),
+            true => self.outage.pause(&error, self.request.wait_left(), is_stale).ok_or(error),
             false => Err(error),
         }
     }
-
-    /// A sidecar without client streams refuses the fields that came with them.
-    fn body(&self, wait_left: Duration, has_stream: bool) -> Value {
-        let mut body = self.body.clone();
-        if !has_stream {
-            body.retain(|field, _| field != "app" && field != "implicit_owner");
-        }
-        if wait_left > WAIT_MAX && has_stream {
-            body.insert("wait_forever".into(), true.into());
-        } else if !self.wait.is_zero() {
-            let rounded_up = wait_left.min(WAIT_MAX) + Duration::from_nanos(999_999);
-            body.insert("wait_ms".into(), millis(rounded_up).max(1).into());
-        }
-        body.into()
-    }
-}
-
-fn is_durable(body: &Map<String, Value>) -> bool {
-    body.get("durable") == Some(&Value::Bool(true))
 }
 
 impl Drop for Acquisition {

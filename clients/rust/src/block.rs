@@ -30,8 +30,6 @@ struct Block {
     stated_owner: Option<Value>,
     /// One nested block at a time has the owner. Futures that run beside that block do not wait for it.
     owner: Arc<Mutex<String>>,
-    /// See [`begin_nested_wait`].
-    nested_wait: Arc<Mutex<()>>,
 }
 
 impl Block {
@@ -73,11 +71,6 @@ pub(crate) fn is_inside(hold: &Hold) -> bool {
     Block::current().is_some_and(|block| block.holds(hold))
 }
 
-/// The right to skip the [`crate::wait_queue`]. One call of a block has it at a time, because a block can join thousands.
-pub(crate) fn begin_nested_wait() -> Option<OwnedMutexGuard<()>> {
-    Block::current()?.nested_wait.clone().try_lock_owned().ok()
-}
-
 pub(crate) async fn run<F: Future>(
     client: &Client,
     request: Request,
@@ -112,7 +105,6 @@ pub(crate) async fn run<F: Future>(
         locks,
         stated_owner,
         owner: Arc::new(Mutex::new(owner.clone())),
-        nested_wait: Arc::default(),
     });
     let mut unfinished = StopOnDrop((!is_durable).then_some(&lock.hold));
     let output = BLOCK.scope(block.clone(), while_held(&lock, work)).await;

@@ -107,6 +107,11 @@ impl LockError {
         Self::new("sidecar-unreachable", why, true)
     }
 
+    /// Not retryable, or a wait would take this for an outage, and never end.
+    pub(crate) fn runtime_ended() -> Self {
+        Self { retryable: false, ..Self::unreachable("the runtime in which this call began has shut down") }
+    }
+
     /// A response that no sidecar sends.
     fn of_other_server(status_line: &str) -> Self {
         let retryable = is_proxy_outage(status_line);

@@ -6,11 +6,13 @@ use serde_json::Value;
 use tokio::io::AsyncBufReadExt;
 
 use crate::connection::Connection;
+use crate::http::Head;
 
 /// All progress is kept here, so that dropping a future loses nothing.
 #[derive(Debug)]
 pub(crate) struct Events {
     connection: Connection,
+    preferences: Vec<String>,
     /// A body without chunks counts as one endless chunk.
     chunk_bytes_left: usize,
     chunk_header: Vec<u8>,
@@ -18,9 +20,13 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(crate) fn new(connection: Connection, is_chunked: bool) -> Self {
-        let chunk_bytes_left = if is_chunked { 0 } else { usize::MAX };
-        Self { connection, chunk_bytes_left, chunk_header: Vec::new(), line: Vec::new() }
+    pub(crate) fn new(connection: Connection, head: Head) -> Self {
+        let (preferences, chunk_bytes_left) = (head.preferences, if head.is_chunked { 0 } else { usize::MAX });
+        Self { connection, preferences, chunk_bytes_left, chunk_header: Vec::new(), line: Vec::new() }
+    }
+
+    pub(crate) fn has_applied(&self, preference: &str) -> bool {
+        self.preferences.iter().any(|it| it == preference)
     }
 
     /// The data of the next event; `None` if the stream has ended. Dropping the future loses no event.

@@ -197,24 +197,15 @@ impl Hold {
         self.loss().is_some() || self.is_left()
     }
 
-    pub(crate) async fn over(&self) {
-        self.until(Self::is_over).await;
-    }
-
     /// Completes when the lock is lost or stopped.
     pub(crate) async fn lost(&self) -> LockError {
-        self.until(|hold| hold.check().is_err()).await;
+        let mut changes = self.state.subscribe();
+        while self.check().is_ok() {
+            timeout(self.deadline().saturating_duration_since(Instant::now()), changes.changed()).await.ok();
+        }
         match self.signal() {
             Some(signal) => signal,
             None => pending().await,
-        }
-    }
-
-    /// The condition must be true once the deadline has passed.
-    async fn until(&self, condition: fn(&Self) -> bool) {
-        let mut changes = self.state.subscribe();
-        while !condition(self) {
-            timeout(self.deadline().saturating_duration_since(Instant::now()), changes.changed()).await.ok();
         }
     }
 }

@@ -13,6 +13,8 @@ pub(crate) struct Head {
     length: Option<u64>,
     pub(crate) is_chunked: bool,
     pub(crate) is_kept: bool,
+    /// The values of `Preference-Applied`.
+    pub(crate) preferences: Vec<String>,
 }
 
 impl Head {
@@ -21,13 +23,22 @@ impl Head {
         connection.flush().await?;
         let status = read_line(connection).await?;
         let length = (status.split(' ').nth(1) == Some("204")).then_some(0);
-        let mut head = Self { is_kept: status.starts_with("HTTP/1.1"), status, length, is_chunked: false };
+        let mut head = Self {
+            is_kept: status.starts_with("HTTP/1.1"),
+            status,
+            length,
+            is_chunked: false,
+            preferences: Vec::new(),
+        };
         loop {
             let line = read_line(connection).await?.to_ascii_lowercase();
             match line.split_once(':').map(|(name, value)| (name, value.trim())) {
                 Some(("content-length", length)) => head.length = Some(length.parse().map_err(LockError::unreachable)?),
                 Some(("connection", "close")) => head.is_kept = false,
                 Some(("transfer-encoding", _)) => head.is_chunked = true,
+                Some(("preference-applied", list)) => {
+                    head.preferences.extend(list.split(',').map(|it| it.trim().into()))
+                }
                 Some(_) => {}
                 None => break,
             }

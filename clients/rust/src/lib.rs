@@ -3,8 +3,11 @@
 mod acquire;
 mod api_token;
 mod block;
+mod claim_request;
 mod client;
+mod client_stream;
 mod connection;
+mod connection_limit;
 mod deprecated;
 mod election;
 mod error;
@@ -18,6 +21,7 @@ mod lock_state;
 mod mutex;
 mod open_files;
 mod outage;
+mod outcomes;
 mod pool;
 mod race;
 mod real_time;
@@ -30,7 +34,6 @@ mod test_servers;
 pub mod testing;
 #[cfg(feature = "tls")]
 mod tls;
-mod wait_queue;
 mod warning;
 
 pub use client::Client;

@@ -176,7 +176,7 @@ impl Lock {
     /// Does nothing if the sidecar has answered a release.
     pub(crate) fn free_in_background(&self) {
         if let Some(session) = self.session.as_ref().filter(|_| !self.hold.is_released()) {
-            session.discard(&self.hold, false);
+            session.discard(&self.hold);
         }
     }
 }

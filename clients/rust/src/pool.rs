@@ -1,20 +1,25 @@
 //! Requests on kept connections.
 
 use std::pin::Pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
+use std::time::Instant;
 
 use serde_json::Value;
 use tokio::io::AsyncBufRead;
 use tokio::runtime::{self, Handle};
 
 use crate::connection::Connection;
+use crate::connection_limit::ConnectionLimit;
 use crate::http::Head;
 use crate::mutex::locked;
 use crate::sidecar::{in_time, Sidecar};
 use crate::LockError;
 
 const IDLE_CONNECTIONS_MAX: usize = 32;
+const CLAIM_CONNECTIONS_MAX: usize = 256;
+const DEADLINE_CONNECTIONS_MAX: usize = 256;
+const RELEASE_CONNECTIONS_MAX: usize = 1_024;
 
 /// The kept connections to a sidecar.
 #[derive(Debug)]
@@ -23,11 +28,23 @@ pub(crate) struct Pool {
     /// A socket works only while its runtime runs, so other runtimes connect anew.
     runtime: runtime::Id,
     idle: Mutex<Vec<Connection>>,
+    // Each kind has its own limit, so that a holder never waits behind new claims.
+    pub(crate) claims: ConnectionLimit,
+    /// For the requests that learn the deadline after a grant.
+    deadlines: ConnectionLimit,
+    releases: ConnectionLimit,
 }
 
 impl Pool {
     pub(crate) fn new(sidecar: Sidecar, runtime: &Handle) -> Self {
-        Self { sidecar, runtime: runtime.id(), idle: Mutex::default() }
+        Self {
+            sidecar,
+            runtime: runtime.id(),
+            idle: Mutex::default(),
+            claims: ConnectionLimit::new(CLAIM_CONNECTIONS_MAX),
+            deadlines: ConnectionLimit::new(DEADLINE_CONNECTIONS_MAX),
+            releases: ConnectionLimit::new(RELEASE_CONNECTIONS_MAX),
+        }
     }
 
     pub(crate) fn is_of_this_runtime(&self) -> bool {
@@ -38,6 +55,15 @@ impl Pool {
         match self.take_idle() {
             Some(connection) => Ok(connection),
             None => in_time(self.sidecar.connect()).await,
+        }
+    }
+
+    /// While requests wait for their turns, every connection is about to be used again.
+    pub(crate) fn keep(&self, connection: Connection) {
+        let mut idle = locked(&self.idle);
+        idle.push(connection);
+        if ![&self.claims, &self.deadlines, &self.releases].iter().any(|limit| limit.is_reached()) {
+            idle.truncate(IDLE_CONNECTIONS_MAX);
         }
     }
 
@@ -58,26 +84,38 @@ impl Pool {
 
     /// Sends a request that can be repeated and that the sidecar answers at once. `target` is the method and the path.
     pub(crate) async fn request(&self, target: &str, body: Option<&Value>) -> Result<Value, LockError> {
-        self.request_with_headers(target, "", body).await
+        in_time(self.exchange(target, "", body)).await
     }
 
-    /// As [`Self::request`]. Each of the headers ends with CRLF.
-    pub(crate) async fn request_with_headers(
-        &self,
-        target: &str,
-        headers: &str,
-        body: Option<&Value>,
-    ) -> Result<Value, LockError> {
-        in_time(async {
-            if let Some(kept) = self.take_idle() {
-                match self.send(kept, target, headers, body).await {
-                    Err(error) if error.is_unreachable() => {}
-                    answer => return answer,
-                }
+    /// Sends a `DELETE` when its turn comes. Each of the headers ends with CRLF.
+    pub(crate) async fn release(self: &Arc<Self>, target: String, headers: &'static str) -> Result<(), LockError> {
+        let pool = self.clone();
+        let request = async move { pool.exchange(&target, headers, None).await };
+        in_time(async { self.releases.run(Box::pin(request)).await?.map(drop) }).await
+    }
+
+    /// Asks for the deadline of a grant when its turn comes. Also returns when the request was sent.
+    pub(crate) async fn ask_deadline(
+        self: &Arc<Self>,
+        target: String,
+        body: Option<Value>,
+    ) -> Result<(Value, Instant), LockError> {
+        let pool = self.clone();
+        let request = async move {
+            let asked = Instant::now();
+            Ok((pool.exchange(&target, "", body.as_ref()).await?, asked))
+        };
+        in_time(async { self.deadlines.run(Box::pin(request)).await? }).await
+    }
+
+    async fn exchange(&self, target: &str, headers: &str, body: Option<&Value>) -> Result<Value, LockError> {
+        if let Some(kept) = self.take_idle() {
+            match self.send(kept, target, headers, body).await {
+                Err(error) if error.is_unreachable() => {}
+                answer => return answer,
             }
-            self.send(self.sidecar.connect().await?, target, headers, body).await
-        })
-        .await
+        }
+        self.send(self.sidecar.connect().await?, target, headers, body).await
     }
 
     /// Sends a request once. Dropping the future closes the connection.
@@ -105,10 +143,7 @@ impl Pool {
         // A full sidecar would refuse every further claim on a connection on which it has refused one.
         let is_refused = answer.as_ref().is_err_and(|error| error.code == "overloaded");
         if head.is_kept && !is_refused && self.is_of_this_runtime() {
-            let mut idle = locked(&self.idle);
-            if idle.len() < IDLE_CONNECTIONS_MAX {
-                idle.push(connection);
-            }
+            self.keep(connection);
         }
         answer
     }

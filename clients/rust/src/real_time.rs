@@ -11,6 +11,9 @@ use tokio::sync::oneshot;
 
 use crate::race::race;
 
+/// See [`response_timeout`].
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+
 /// The time of a [`timeout`] is over.
 pub(crate) struct Elapsed;
 
@@ -19,6 +22,21 @@ pub(crate) fn timeout<T>(time: Duration, future: impl Future<Output = T>) -> imp
     let future = Box::pin(future);
     race(async { Ok(future.await) }, async move {
         sleep(time).await;
+        Err(Elapsed)
+    })
+}
+
+/// As [`timeout`], but a timer that fires late adds that time. A process that was frozen or busy gets its timers before it has
+/// read its sockets, and before the keeper's thread has read the stream.
+pub(crate) fn response_timeout<T>(
+    time: Duration,
+    response: impl Future<Output = T>,
+) -> impl Future<Output = Result<T, Elapsed>> {
+    let response = Box::pin(response);
+    race(async { Ok(response.await) }, async move {
+        let began = Instant::now();
+        sleep(time).await;
+        sleep(began.elapsed().saturating_sub(time).min(CATCH_UP_MAX)).await;
         Err(Elapsed)
     })
 }

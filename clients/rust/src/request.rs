@@ -115,11 +115,6 @@ impl Request {
         self.body.get("durable") == Some(&Value::Bool(true))
     }
 
-    /// Whether priorities, the detection of deadlocks or an election need the waiting claim at the sidecar.
-    pub(crate) fn must_reach_sidecar(&self) -> bool {
-        self.is_candidate || self.body.contains_key("owner") || self.body.get("priority").is_some_and(|it| *it != 0)
-    }
-
     /// The locks with their modes, in a form that does not depend on how they were stated.
     pub(crate) fn locks(&self) -> Vec<String> {
         let describe = |name: &str, lock: &Map<String, Value>| {

@@ -1,7 +1,7 @@
 //! Keeps all claims of a runtime at one sidecar: one stream binds them, and one task, the keeper, renews them.
 //!
-//! The keeper and the streams run on a thread of their own. Claims and releases run in the app's tasks, so a short lock
-//! involves no other thread.
+//! The keeper, the streams and cancellations run on a thread of their own. Claims and releases run in the app's tasks, so a
+//! free lock involves no other thread.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,31 +10,29 @@ use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, Mutex as AsyncMutex, Notify, Semaphore};
+use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore};
 use tokio::time::timeout_at;
 
-use crate::error::end_reason;
-use crate::events::Events;
+use crate::client_stream::{ClientStream, Listener};
 use crate::hold::Hold;
 use crate::http::segment;
 use crate::keeper_thread::KeeperThread;
 use crate::mutex::locked;
 use crate::pool::Pool;
-use crate::race::race;
-use crate::real_time::{sleep, timeout};
+use crate::real_time::{response_timeout, sleep};
 use crate::retired::RetiredStream;
 use crate::sidecar::{Sidecar, ANSWER_MAX, RETRY};
-use crate::LockError;
+use crate::warning::RareWarning;
+use crate::{test_servers, LockError};
 
 /// Apps make a `Client` for each lock, so sessions are shared.
 static SESSIONS: Mutex<Vec<Weak<Session>>> = Mutex::new(Vec::new());
+static BROKEN_STREAM: RareWarning = RareWarning::new();
 
 /// A session that nobody has used for so long closes its connections, and ends its thread.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The keeper wakes at least this often, so a lock with a common lease need not wake it.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// When to look again whether a sidecar without client streams was upgraded.
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a release is repeated that nobody waits for.
 const CLEANUP_MAX: Duration = Duration::from_secs(60);
 /// So many cancelled claims are deleted at once. Each needs a connection, and an app can cancel thousands.
@@ -43,32 +41,32 @@ const CLEANUPS_MAX: usize = 16;
 const LOST_RELEASE_MAX: Duration = Duration::from_millis(500);
 /// The sidecar's limit.
 const RENEWAL_IDS_MAX: usize = 1_000;
-/// With this header, the claims of a frozen process expire although its stream stays open.
-const REQUIRE_RENEWALS: &str = "Prefer: require-renewals\r\n";
 /// The sidecar may not know of a loss, and would count a release.
 const PREFER_LOST: &str = "Prefer: lost\r\n";
 
 pub(crate) struct Session {
-    pub(crate) pool: Pool,
+    pub(crate) pool: Arc<Pool>,
     /// The app's runtime.
     pub(crate) runtime: Handle,
-    keeper_thread: KeeperThread,
+    pub(crate) keeper_thread: KeeperThread,
     /// The sockets of `pool` make no progress while the app's runtime is blocked.
     keeper_pool: Pool,
+    /// On the keeper's thread too, but it leaves the connection for renewals alone.
+    cleanup_pool: Arc<Pool>,
     state: Arc<Mutex<State>>,
-    /// Locked while a stream is opened, and only on the keeper's thread.
-    opening: AsyncMutex<()>,
+    /// Locked while a stream is opened, and only on the keeper's thread. Has the last failure, and when that attempt began.
+    opening: AsyncMutex<Option<(Instant, LockError)>>,
     wake: Notify,
     cleanups: Semaphore,
 }
 
 #[derive(Debug)]
 struct State {
-    stream: Stream,
+    stream: Option<Arc<ClientStream>>,
     claims: HashMap<Arc<str>, KeptClaim>,
     /// The durable locks that the app has. Each `Client::renew` of an id adds one.
     durable: HashMap<Arc<str>, Vec<Arc<Hold>>>,
-    /// Claims that the stream must stop keeping alive.
+    /// Claims that the stream must stop keeping alive, or waiting for.
     abandoned: Vec<String>,
     wakes_at: Instant,
     /// From then on, the session ends as soon as only the keeper has it.
@@ -76,26 +74,10 @@ struct State {
 }
 
 #[derive(Debug)]
-enum Stream {
-    Closed,
-    Open {
-        client_id: String,
-        /// Dropping this closes the stream.
-        open: oneshot::Sender<()>,
-    },
-    /// The sidecar is of an earlier release.
-    Missing {
-        probed_at: Instant,
-    },
-}
-
-#[derive(Debug)]
 struct KeptClaim {
     hold: Arc<Hold>,
-    lease: Duration,
     /// From when the claim joins the renewal of others, and when it needs one. `None` before the grant.
     renewal: Option<(Instant, Instant)>,
-    has_own_stream: bool,
     /// Such a claim is here only until its grant.
     is_durable: bool,
 }
@@ -116,7 +98,7 @@ impl Session {
             return Ok(session);
         }
         let state = Arc::new(Mutex::new(State {
-            stream: Stream::Closed,
+            stream: None,
             claims: HashMap::new(),
             durable: HashMap::new(),
             abandoned: Vec::new(),
@@ -129,9 +111,10 @@ impl Session {
         let keeper_thread = KeeperThread::start(&runtime, lose_all)
             .map_err(|error| LockError::unreachable(format!("cannot start the thread that renews locks: {error}")))?;
         let session = Arc::new(Self {
-            pool: Pool::new(sidecar.clone(), &runtime),
+            pool: Arc::new(Pool::new(sidecar.clone(), &runtime)),
             runtime,
             keeper_pool: Pool::new(sidecar.clone(), &keeper_thread.runtime),
+            cleanup_pool: Arc::new(Pool::new(sidecar.clone(), &keeper_thread.runtime)),
             keeper_thread,
             state,
             opening: AsyncMutex::default(),
@@ -154,62 +137,61 @@ impl Session {
         }
     }
 
-    /// The id of the stream, which is opened if needed. `None` if the sidecar has no client streams.
-    pub(crate) async fn client_id(self: &Arc<Self>) -> Result<Option<String>, LockError> {
-        if let Some(client_id) = locked(&self.state).known_client_id() {
-            return Ok(client_id);
+    /// Opens the stream if needed.
+    pub(crate) async fn stream(self: &Arc<Self>) -> Result<Arc<ClientStream>, LockError> {
+        if let Some(stream) = &locked(&self.state).stream {
+            return Ok(stream.clone());
         }
-        let opened = self.keeper_thread.runtime.spawn(self.clone().open_stream()).await;
-        opened.map_err(|_| LockError::unreachable("the runtime in which this call began has shut down"))?
+        let opened = self.keeper_thread.runtime.spawn(self.clone().open_stream_once(Instant::now())).await;
+        opened.map_err(|_| LockError::runtime_ended())?
     }
 
-    async fn open_stream(self: Arc<Self>) -> Result<Option<String>, LockError> {
+    /// The calls share an attempt, also one that fails: during an outage, thousands may ask at once.
+    async fn open_stream_once(self: Arc<Self>, asked: Instant) -> Result<Arc<ClientStream>, LockError> {
         let open = async {
-            let _opening = self.opening.lock().await;
-            if let Some(client_id) = locked(&self.state).known_client_id() {
-                return Ok(client_id);
+            let mut failure = self.opening.lock().await;
+            if let Some(stream) = &locked(&self.state).stream {
+                return Ok(stream.clone());
             }
-            let id = random_id();
-            match self.pool.sidecar.events(&format!("/v1/clients/{id}/events"), REQUIRE_RENEWALS).await {
-                Ok(events) => {
-                    let (open, closed) = oneshot::channel();
-                    locked(&self.state).stream = Stream::Open { client_id: id.clone(), open };
-                    let read = read_stream(Arc::downgrade(&self), id.clone(), events);
-                    tokio::spawn(race(read, async { closed.await.unwrap_or_default() }));
-                    Ok(Some(id))
-                }
-                Err(error) if error.is_not_found() => {
-                    locked(&self.state).stream = Stream::Missing { probed_at: Instant::now() };
-                    Ok(None)
-                }
-                Err(error) => Err(error),
+            if let Some((_, error)) = failure.as_ref().filter(|(began, _)| *began > asked) {
+                return Err(error.clone());
             }
+            let began = Instant::now();
+            self.open_stream().await.inspect_err(|error| *failure = Some((began, error.clone())))
         };
-        timeout(ANSWER_MAX, open).await.map_err(|_| {
+        response_timeout(ANSWER_MAX, open).await.map_err(|_| {
             LockError::unreachable(format!(
                 "the event stream has not begun within {ANSWER_MAX:?}: the sidecar hangs, or a proxy buffers the stream"
             ))
         })?
     }
 
+    async fn open_stream(self: &Arc<Self>) -> Result<Arc<ClientStream>, LockError> {
+        let (stream, read) = ClientStream::open(&self.pool.sidecar, random_id(), Arc::downgrade(self)).await?;
+        // At the first renewal, the process may have no file left.
+        if let Ok(for_renewals) = self.keeper_pool.connection().await {
+            self.keeper_pool.keep(for_renewals);
+        }
+        let stream = locked(&self.state).stream.insert(Arc::new(stream)).clone();
+        tokio::spawn(read);
+        Ok(stream)
+    }
+
     /// Replaces a stream that has ended, or whose id a sidecar does not know. The next renewal binds all claims to a new one.
     /// The address may lead to a new sidecar while the old one still has the stream, so it stays open for its claims.
     pub(crate) fn retire_stream(self: &Arc<Self>, client_id: &str) {
         let (mut state, soon) = (locked(&self.state), Instant::now() + RETRY);
-        if state.client_id() != Some(client_id) {
-            return;
-        }
-        if let Stream::Open { client_id, open } = std::mem::replace(&mut state.stream, Stream::Closed) {
-            let holds = state.claims.values().filter(|claim| !claim.is_durable).map(|claim| claim.hold.clone());
-            let (retired, session) = (RetiredStream::new(client_id, open, holds), self.clone());
-            self.keeper_thread.runtime.spawn(async move {
-                retired.close_when_unused().await;
-                drop(session); // its end would have closed the stream
-            });
-        }
+        let Some(stream) = state.stream.take_if(|stream| stream.client_id == client_id) else { return };
+        let holds = state.claims.values().filter(|claim| !claim.is_durable).map(|claim| claim.hold.clone());
+        let (retired, session) = (RetiredStream::new(stream, holds), self.clone());
+        self.keeper_thread.runtime.spawn(async move {
+            retired.close_when_unused().await;
+            drop(session); // its end would have closed the stream
+        });
         // They may lead to the old sidecar.
         self.pool.close_idle();
         self.keeper_pool.close_idle();
+        self.cleanup_pool.close_idle();
         state.abandoned.clear();
         for claim in state.claims.values_mut() {
             claim.renewal = claim.renewal.and(Some((soon, soon)));
@@ -219,8 +201,7 @@ impl Session {
 
     /// Listens for the end of a claim, which can overtake the answer with its grant.
     pub(crate) fn register(&self, hold: &Arc<Hold>, is_durable: bool) {
-        let claim =
-            KeptClaim { hold: hold.clone(), lease: Duration::ZERO, renewal: None, has_own_stream: false, is_durable };
+        let claim = KeptClaim { hold: hold.clone(), renewal: None, is_durable };
         locked(&self.state).claims.insert(hold.claim_id(), claim);
     }
 
@@ -259,17 +240,14 @@ impl Session {
     }
 
     /// Starts to extend the deadline of a claim that was granted under `client_id`.
-    pub(crate) fn keep(&self, hold: &Hold, client_id: Option<&str>, lease: Duration) {
+    pub(crate) fn keep(&self, hold: &Hold, client_id: Option<&str>) {
         let mut state = locked(&self.state);
         let is_bound = client_id == state.client_id();
         let Some(claim) = state.claims.get_mut(&hold.claim_id()) else { return };
         // A grant that the app has read late may not outlast the shortest pause.
         let can_wait = is_bound && hold.deadline() > Instant::now() + 3 * RETRY;
         let renewal = if can_wait { next_renewal(hold) } else { (Instant::now(), Instant::now()) };
-        (claim.lease, claim.renewal) = (lease, Some(renewal));
-        if client_id.is_none() {
-            claim.open_own_stream(self);
-        }
+        claim.renewal = Some(renewal);
         if renewal.1 < state.wakes_at {
             state.wakes_at = renewal.1;
             self.wake.notify_one();
@@ -288,7 +266,7 @@ impl Session {
             None if is_async => ("Prefer: respond-async\r\n", ANSWER_MAX),
             None => ("", ANSWER_MAX),
         };
-        let answer = self.delete(&hold.claim_id(), false, headers, patience).await;
+        let answer = self.delete(&self.pool, &hold.claim_id(), false, headers, patience).await;
         if is_gone(&answer) {
             hold.set_released();
         }
@@ -297,29 +275,39 @@ impl Session {
 
     /// Deletes a claim that waits. If that fails, its acquisition tries on when it is dropped.
     pub(crate) async fn withdraw(&self, claim_id: &str) {
-        self.delete(claim_id, true, "", ANSWER_MAX).await.ok();
+        self.delete(&self.pool, claim_id, true, "", ANSWER_MAX).await.ok();
     }
 
-    /// Releases in the background. `is_unused` means that the app never got the lock.
-    pub(crate) fn discard(self: &Arc<Self>, hold: &Hold, is_unused: bool) {
+    /// Releases in the background.
+    pub(crate) fn discard(self: &Arc<Self>, hold: &Hold) {
         let (session, claim_id) = (self.clone(), hold.claim_id());
         self.unregister(&claim_id);
-        let headers = if !is_unused && hold.loss().is_some() { PREFER_LOST } else { "" };
-        self.runtime.spawn(async move {
-            let _permit = if is_unused { session.cleanups.acquire().await.ok() } else { None };
-            session.delete(&claim_id, is_unused, headers, CLEANUP_MAX).await
+        let headers = if hold.loss().is_some() { PREFER_LOST } else { "" };
+        self.runtime.spawn(async move { session.delete(&session.pool, &claim_id, false, headers, CLEANUP_MAX).await });
+    }
+
+    /// Ends a claim that the app never got, also while the app's runtime is blocked or shuts down. The keeper abandons a
+    /// thousand waits with one renewal, and the `DELETE` frees a grant that has crossed it.
+    pub(crate) fn cancel(self: &Arc<Self>, claim_id: Arc<str>) {
+        let (session, call) = (self.clone(), self.keeper_thread.begin_call());
+        self.unregister(&claim_id);
+        self.wake.notify_one();
+        self.keeper_thread.runtime.spawn(async move {
+            let (_call, _permit) = (call, session.cleanups.acquire().await);
+            session.delete(&session.cleanup_pool, &claim_id, true, "", CLEANUP_MAX).await
         });
     }
 
     /// Tries for some time, because the sidecar may be restarting. After a failure, the claim ends with its lease.
     async fn delete(
         &self,
+        pool: &Arc<Pool>,
         claim_id: &str,
         is_unused: bool,
-        headers: &str,
+        headers: &'static str,
         patience: Duration,
     ) -> Result<(), LockError> {
-        let mut query = match locked(&self.state).client_id() {
+        let query = match locked(&self.state).client_id() {
             _ if is_unused => "?unused=true".to_owned(),
             Some(client_id) => format!("?client={client_id}"),
             None => String::new(),
@@ -328,18 +316,16 @@ impl Session {
         let attempts = async {
             loop {
                 let target = format!("DELETE /v1/claims/{}{query}", segment(claim_id));
-                match self.pool.request_with_headers(&target, headers, None).await {
-                    // A sidecar of an earlier release.
-                    Err(error) if error.code == "invalid-request" && !query.is_empty() => query.clear(),
+                match pool.release(target, headers).await {
                     Err(error) if error.is_worth_repeating() => {
                         failure = Some(error);
                         sleep(RETRY).await;
                     }
-                    answer => return answer.map(drop),
+                    answer => return answer,
                 }
             }
         };
-        let answer = timeout(patience, attempts).await;
+        let answer = response_timeout(patience, attempts).await;
         let silent = || LockError::unreachable(format!("the sidecar has not answered within {patience:?}"));
         let answer = answer.unwrap_or_else(|_| Err(failure.unwrap_or_else(silent)));
         if !is_gone(&answer) {
@@ -352,9 +338,9 @@ impl Session {
     pub(crate) async fn release_by_id(&self, claim_id: &str) -> Result<(), LockError> {
         let (target, began) = (format!("DELETE /v1/claims/{}", segment(claim_id)), Instant::now());
         loop {
-            match self.pool.request(&target, None).await {
+            match self.pool.release(target.clone(), "").await {
                 Err(error) if error.is_worth_repeating() && began.elapsed() < ANSWER_MAX => sleep(RETRY).await,
-                answer => return answer.map(drop),
+                answer => return answer,
             }
         }
     }
@@ -362,8 +348,8 @@ impl Session {
     async fn run_keeper(self: Arc<Self>) {
         while !self.close_if_idle() {
             let due = locked(&self.state).take_due();
-            let abandoned = self.abandon().await;
-            if self.renew(due).await.and(abandoned).is_err() {
+            let renewed = self.renew(due).await;
+            if self.abandon().await.and(renewed).is_err() {
                 sleep(RETRY).await; // the deadlines decide
             }
             let wakes_at = locked(&self.state).plan_wake();
@@ -379,13 +365,14 @@ impl Session {
     }
 
     async fn abandon(self: &Arc<Self>) -> Result<(), LockError> {
-        let (client_id, ids) = {
+        let (stream, mut ids) = {
             let mut state = locked(&self.state);
-            (state.client_id().map(str::to_owned), std::mem::take(&mut state.abandoned))
+            (state.stream.clone(), std::mem::take(&mut state.abandoned))
         };
-        let Some(client_id) = client_id else { return Ok(()) };
+        let Some(stream) = stream else { return Ok(()) };
+        ids.extend(stream.outcomes.iter().flat_map(|outcomes| outcomes.take_given_up()));
         for batch in ids.chunks(RENEWAL_IDS_MAX) {
-            if let Err(error) = self.send_renewal(&client_id, &json!({ "abandon": batch })).await {
+            if let Err(error) = self.send_renewal(&stream.client_id, &json!({ "abandon": batch })).await {
                 locked(&self.state).abandoned.extend_from_slice(&ids);
                 return Err(error);
             }
@@ -395,13 +382,11 @@ impl Session {
 
     async fn renew(self: &Arc<Self>, due: Vec<Arc<Hold>>) -> Result<(), LockError> {
         for batch in due.chunks(RENEWAL_IDS_MAX) {
-            match self.client_id().await? {
-                Some(client_id) => self.renew_together(&client_id, batch).await?,
-                None => self.renew_each(batch).await?,
-            }
+            let stream = self.stream().await?;
+            self.renew_together(&stream.client_id, batch).await?;
             let mut state = locked(&self.state);
             // If the stream has broken meanwhile, the claims stay due.
-            if !matches!(state.stream, Stream::Closed) {
+            if state.client_id() == Some(&stream.client_id) {
                 state.reschedule(batch);
             }
         }
@@ -428,38 +413,32 @@ impl Session {
         }
         answer
     }
+}
 
-    /// For a sidecar without client streams. The stream of each claim reports its end.
-    async fn renew_each(&self, holds: &[Arc<Hold>]) -> Result<(), LockError> {
-        for hold in holds {
-            if let Some(claim) = locked(&self.state).claims.get_mut(&hold.claim_id()) {
-                claim.open_own_stream(self);
-            }
-            let asked = Instant::now();
-            match self.keeper_pool.request(&format!("GET /v1/claims/{}", hold.claim_id()), None).await {
-                Err(error) if error.reason.is_some() => hold.lose_with(error),
-                claim => hold.extend(asked, &claim?["safe_for_ms"]),
-            }
-        }
-        Ok(())
+impl Listener for Weak<Session> {
+    fn claim_ended(&self, claim_id: &str, reason: &str) {
+        let Some(session) = self.upgrade() else { return };
+        // Stays locked, or the hold could stand for another claim by the time it is lost.
+        let mut state = locked(&session.state);
+        state.claims.remove(claim_id).inspect(|claim| claim.hold.lose(reason));
+    }
+
+    fn stream_ended(&self, client_id: &str) {
+        self.upgrade().inspect(|session| session.retire_stream(client_id));
+    }
+
+    fn stream_broke(&self) {
+        let Some(session) = self.upgrade().filter(|it| !test_servers::has_ended(&it.pool.sidecar.url)) else { return };
+        let text =
+            format!("the event stream from {} broke; locks and waits go on with a new one", session.pool.sidecar.url);
+        // The app's logger may block, so it does not run on the keeper's thread.
+        session.runtime.spawn(async move { BROKEN_STREAM.warn(format_args!("{text}")) });
     }
 }
 
 impl State {
     fn client_id(&self) -> Option<&str> {
-        match &self.stream {
-            Stream::Open { client_id, .. } => Some(client_id),
-            Stream::Closed | Stream::Missing { .. } => None,
-        }
-    }
-
-    /// The result of [`Session::client_id`], unless that has to open a stream.
-    fn known_client_id(&self) -> Option<Option<String>> {
-        match &self.stream {
-            Stream::Open { client_id, .. } => Some(Some(client_id.clone())),
-            Stream::Missing { probed_at } if probed_at.elapsed() < PROBE_INTERVAL => Some(None),
-            Stream::Missing { .. } | Stream::Closed => None,
-        }
+        Some(&self.stream.as_ref()?.client_id)
     }
 
     /// Abandons the claims that are lost, and returns those to renew, the most urgent first.
@@ -490,52 +469,6 @@ impl State {
         let due = self.claims.values().filter_map(|claim| Some(claim.renewal?.1));
         self.wakes_at = due.fold(Instant::now() + SLEEP_MAX, Instant::min);
         self.wakes_at
-    }
-}
-
-impl KeptClaim {
-    /// Closing the stream frees the lock at once, so after a loss it stays open for a lease.
-    fn open_own_stream(&mut self, session: &Session) {
-        if !std::mem::replace(&mut self.has_own_stream, true) {
-            let (hold, lease) = (self.hold.clone(), self.lease);
-            let read = read_own_stream(session.pool.sidecar.clone(), hold.clone());
-            session.keeper_thread.runtime.spawn(race(read, async move {
-                hold.over().await;
-                sleep(lease).await;
-            }));
-        }
-    }
-}
-
-async fn read_stream(session: Weak<Session>, client_id: String, mut events: Events) {
-    while let Some(event) = events.next().await {
-        if let (Some(session), Some(id), Some(reason)) =
-            (session.upgrade(), event["claim_id"].as_str(), end_reason(&event))
-        {
-            // Stays locked, or the hold could stand for another claim by the time it is lost.
-            let mut state = locked(&session.state);
-            state.claims.remove(id).inspect(|claim| claim.hold.lose(reason));
-        }
-    }
-    if let Some(session) = session.upgrade() {
-        session.retire_stream(&client_id);
-    }
-}
-
-async fn read_own_stream(sidecar: Sidecar, hold: Arc<Hold>) {
-    while !hold.is_over() {
-        match sidecar.events(&format!("/v1/claims/{}/events?bind=true", hold.claim_id()), "").await {
-            Ok(mut events) => {
-                while let Some(event) = events.next().await {
-                    if let Some(reason) = end_reason(&event) {
-                        return hold.lose(reason);
-                    }
-                }
-            }
-            Err(error) if error.reason.is_some() => return hold.lose_with(error),
-            Err(_) => {}
-        }
-        sleep(RETRY).await;
     }
 }
 

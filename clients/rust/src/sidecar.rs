@@ -13,7 +13,7 @@ use crate::api_token::ApiToken;
 use crate::connection::Connection;
 use crate::events::Events;
 use crate::http::{header_line, Head};
-use crate::real_time::timeout;
+use crate::real_time::response_timeout;
 use crate::{keep_alive, open_files, LockError};
 
 /// Until an answer begins; the sidecar holds none back for longer than 3 s.
@@ -36,7 +36,7 @@ impl Sidecar {
         let mut connection = self.connect().await?;
         let head = Head::exchange(&mut connection, &request).await?;
         match head.is_success() {
-            true => Ok(Events::new(connection, head.is_chunked)),
+            true => Ok(Events::new(connection, head)),
             false => Err(LockError::of(&head.status, &head.read_body(&mut connection).await?)),
         }
     }
@@ -112,5 +112,5 @@ fn https_host_and_port(authority: &str) -> Option<(&str, u16)> {
 /// Waits for something that the sidecar answers at once.
 pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, LockError>>) -> Result<T, LockError> {
     let slow = |_| LockError::unreachable(format!("the sidecar has not answered within {ANSWER_MAX:?}"));
-    timeout(ANSWER_MAX, answer).await.map_err(slow)?
+    response_timeout(ANSWER_MAX, answer).await.map_err(slow)?
 }

@@ -2,12 +2,16 @@
 //! The server is `SIDELOCK_BIN`, for which .cargo/config.toml sets a default.
 
 mod closing;
+#[cfg(target_os = "linux")]
+mod dead_connections;
 mod election;
 mod errors;
 mod https;
 mod kit;
+mod outcomes;
 mod proxy;
 mod reentrant;
+mod relay;
 mod release;
 mod renewal;
 mod server;

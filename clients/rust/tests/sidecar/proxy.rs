@@ -2,10 +2,11 @@
 
 use std::io;
 
-use sidelock_client::Client;
+use sidelock_client::{Client, Request, FOREVER};
 use tokio::io::{copy, sink, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::relay::{Relay, Route};
 use crate::server::Server;
 
 #[derive(Clone, Copy)]
@@ -74,6 +75,29 @@ async fn a_proxy_that_buffers_streams_is_named() {
     let server = Server::start();
     let error = behind_proxy(&server, Streams::Buffered).await.lock("a").await.unwrap_err();
     assert!(error.code == "sidecar-unreachable" && error.detail.contains("proxy"), "{error}");
+}
+
+#[tokio::test]
+async fn the_429_of_a_proxy_is_an_outage() {
+    let server = Server::start();
+    for body in ["<html>slow down</html>", r#"{"code":"TooManyRequests"}"#] {
+        let (url, mut refusals) = (server.url.clone(), 0..3);
+        let relay = Relay::start(move |request| match request.starts_with("PUT") && refusals.next().is_some() {
+            true => Route::Respond("429 Too Many Requests", body),
+            false => Route::To(url.clone()),
+        });
+        relay.client().with_lock(Request::new("a").wait(FOREVER), |_| async {}).await.unwrap();
+        assert_eq!(relay.requests("PUT").len(), 4);
+    }
+}
+
+#[tokio::test]
+async fn the_path_of_an_address_is_refused() {
+    let server = Server::start();
+    for url in [server.url.clone(), server.url.replace("http:", "https:")] {
+        let error = Client::new().url(url + "/team-a").lock(Request::new("a").wait(FOREVER)).await.unwrap_err();
+        assert!(error.code == "invalid-request" && error.detail.contains("without a path"), "{error}");
+    }
 }
 
 #[tokio::test]

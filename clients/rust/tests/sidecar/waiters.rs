@@ -1,25 +1,30 @@
 //! More waiting calls than the process has files.
 
 use std::fs::{self, File};
+use std::future::{poll_fn, Future};
 use std::process::Command;
+use std::task::Poll;
 use std::time::Duration;
 
 use sidelock_client::testing::TestServer;
-use sidelock_client::{Client, LockError, Request, FOREVER};
+use sidelock_client::Client;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::outcomes::{await_queue, endless};
+
 const FILES_MAX: u64 = 160;
+const WAITERS: u64 = 3 * FILES_MAX;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const SERVER_VARIABLE: &str = "SERVER_OF_PARENT_TEST";
 
-/// Runs the test again in a child with few files. Only the child gets a client.
-async fn with_few_files(test: &str) -> Option<Client> {
+/// Runs the test again in a child with few files. Only the child gets the URL of a server.
+pub async fn in_child(test: &str) -> Option<String> {
     if let Ok(url) = std::env::var(SERVER_VARIABLE) {
-        return Some(Client::new().url(url));
+        return Some(url);
     }
     let server = TestServer::start().await;
-    let script = format!("ulimit -n {FILES_MAX} && exec timeout 300 \"$0\" --exact waiters::{test}");
+    let script = format!("ulimit -n {FILES_MAX} && exec timeout 300 \"$0\" --exact {test}");
     let mut child = Command::new("sh");
     child.args(["-c", &script]).arg(std::env::current_exe().unwrap()).env(SERVER_VARIABLE, server.url());
     let output = child.output().unwrap();
@@ -28,69 +33,62 @@ async fn with_few_files(test: &str) -> Option<Client> {
     None
 }
 
-fn endless(name: &str) -> Request {
-    Request::new(name).wait(FOREVER)
-}
-
-fn start_waiters(client: &Client, request: &Request) -> JoinSet<Result<(), LockError>> {
-    (0..FILES_MAX).map(|_| client.with_lock(request.clone(), |_| async {})).collect()
-}
-
-async fn await_queue(client: &Client, length: u64) {
-    while client.read("busy").await.unwrap().queue_length != length {
-        sleep(POLL_INTERVAL).await;
+#[tokio::test]
+async fn all_waiters_reach_the_sidecar_and_their_holder_gets_another_lock() {
+    let test = "waiters::all_waiters_reach_the_sidecar_and_their_holder_gets_another_lock";
+    let Some(url) = in_child(test).await else { return };
+    let client = Client::new().url(url);
+    let held = client.lock(endless("busy")).await.unwrap();
+    let mut waiters = JoinSet::new();
+    for task in 0..WAITERS {
+        let inner = client.with_lock(endless("busy"), |_| async {});
+        waiters.spawn(client.with_lock(endless(&format!("account/{task}")), |_| inner));
     }
-}
-
-async fn assert_queues_in_process(client: &Client, name: &str) {
-    let error = client.lock(Request::new(name).wait(POLL_INTERVAL)).await.unwrap_err();
-    assert!(error.code == "wait-timeout" && error.detail.contains("open files"), "{error}");
+    await_queue(&client, "busy", WAITERS).await;
+    client.with_lock(endless("free"), |_| async {}).await.unwrap();
+    held.release().await.unwrap();
+    waiters.join_all().await.into_iter().for_each(|result| result.unwrap().unwrap());
 }
 
 #[tokio::test]
-async fn waiters_of_one_lock_delay_no_other() {
-    let Some(client) = with_few_files("waiters_of_one_lock_delay_no_other").await else { return };
+async fn dropping_all_waiters_clears_the_queue() {
+    let Some(url) = in_child("waiters::dropping_all_waiters_clears_the_queue").await else { return };
+    let client = Client::new().url(url);
     let held = client.lock(endless("busy")).await.unwrap();
-    let mut cancelled = start_waiters(&client, &endless("busy"));
-    await_queue(&client, FILES_MAX / 2).await;
-    assert_queues_in_process(&client, "busy").await;
-    client.with_lock(endless("other"), |_| async {}).await.unwrap();
-
-    let waiters = start_waiters(&client, &endless("busy"));
-    cancelled.shutdown().await;
+    let mut waiters: JoinSet<_> = (0..WAITERS).map(|_| client.with_lock(endless("busy"), |_| async {})).collect();
+    await_queue(&client, "busy", WAITERS).await;
+    waiters.shutdown().await;
+    await_queue(&client, "busy", 0).await;
     held.release().await.unwrap();
-    waiters.join_all().await.into_iter().for_each(Result::unwrap);
+    client.lock("busy").await.unwrap();
 }
 
 #[tokio::test]
-async fn only_a_nested_call_passes_the_hard_limit() {
-    let Some(client) = &with_few_files("only_a_nested_call_passes_the_hard_limit").await else { return };
-    let held = client.lock(endless("busy")).await.unwrap();
-    let waiters = start_waiters(client, &endless("busy").priority(1));
-    await_queue(client, FILES_MAX * 3 / 4).await;
-    assert_queues_in_process(client, "other").await;
-    client.with_lock("outer", |_| client.lock(endless("inner"))).await.unwrap().unwrap();
-    held.release().await.unwrap();
-    waiters.join_all().await.into_iter().for_each(Result::unwrap);
+async fn calls_that_are_not_polled_delay_no_other() {
+    let Some(url) = in_child("waiters::calls_that_are_not_polled_delay_no_other").await else { return };
+    let client = Client::new().url(url);
+    let _held = client.lock("busy").await.unwrap();
+    let mut calls: Vec<_> = (0..WAITERS).map(|_| Box::pin(client.lock(endless("busy")))).collect();
+    for call in &mut calls {
+        assert!(poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await.is_pending());
+    }
+    client.lock("free").await.unwrap();
 }
 
 #[tokio::test]
 async fn renewals_need_no_new_file() {
-    let Some(client) = with_few_files("renewals_need_no_new_file").await else { return };
+    let Some(url) = in_child("waiters::renewals_need_no_new_file").await else { return };
+    let client = Client::new().url(url);
     let token_file = std::env::temp_dir().join(format!("sidelock-token-{}", std::process::id()));
     fs::write(&token_file, "secret").unwrap();
     let client = client.token_file(&token_file);
     let held = client.lock(endless("a")).await.unwrap();
-    let await_renewal = async || {
-        let before = held.deadline();
-        while held.deadline() == before {
-            held.check().unwrap();
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    await_renewal().await;
     let _all_files: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
-    await_renewal().await;
+    let before = held.deadline();
+    while held.deadline() == before {
+        held.check().unwrap();
+        sleep(POLL_INTERVAL).await;
+    }
 
     // The first call takes the only idle connection.
     let error = tokio::try_join!(client.lock(endless("a")), client.read("a")).unwrap_err();

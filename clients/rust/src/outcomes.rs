@@ -1,0 +1,121 @@
+//! The responses that a sidecar sends on the client's stream, so that a waiting call needs no connection.
+
+use std::collections::HashMap;
+use std::future::pending;
+use std::sync::{Arc, Mutex};
+
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use crate::mutex::locked;
+use crate::LockError;
+
+/// The requests of one stream that may still get an outcome.
+#[derive(Debug, Default)]
+pub(crate) struct Outcomes(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    last_request_id: u64,
+    pending: HashMap<u64, oneshot::Sender<Value>>,
+    /// The claims that still wait at the sidecar, although their callers are gone.
+    given_up: Vec<String>,
+    has_ended: bool,
+}
+
+impl Outcomes {
+    /// Comes before the request, because the outcome can overtake the 202.
+    pub(crate) fn register(self: &Arc<Self>) -> Result<Outcome, LockError> {
+        let (mut state, (send, event)) = (locked(&self.0), oneshot::channel());
+        if state.has_ended {
+            return Err(stream_ended());
+        }
+        let request_id = state.last_request_id + 1;
+        state.last_request_id = request_id;
+        state.pending.insert(request_id, send);
+        Ok(Outcome { outcomes: self.clone(), request_id, event: Some(event), waiting_claim: None })
+    }
+
+    /// Ignores the outcome of an unknown request: its caller has given up, or has repeated it.
+    pub(crate) fn deliver(&self, event: Value) {
+        let request_id = event["request_id"].as_str().and_then(|id| id.parse().ok());
+        if let Some(caller) = request_id.and_then(|id| self.remove(id)) {
+            caller.send(event).ok();
+        }
+    }
+
+    pub(crate) fn take_given_up(&self) -> Vec<String> {
+        std::mem::take(&mut locked(&self.0).given_up)
+    }
+
+    /// Fails all requests, also later ones.
+    pub(crate) fn end(&self) {
+        // Dropped after the mutex is free, because a waker may drop its task, and so an `Outcome`.
+        let _pending = std::mem::replace(&mut *locked(&self.0), State { has_ended: true, ..State::default() });
+    }
+
+    fn remove(&self, request_id: u64) -> Option<oneshot::Sender<Value>> {
+        locked(&self.0).pending.remove(&request_id)
+    }
+}
+
+/// The response to one request, if the sidecar sends it on the stream.
+pub(crate) struct Outcome {
+    outcomes: Arc<Outcomes>,
+    request_id: u64,
+    /// `None` once the stream has ended.
+    event: Option<oneshot::Receiver<Value>>,
+    waiting_claim: Option<Arc<str>>,
+}
+
+impl Outcome {
+    /// Ends with CRLF.
+    pub(crate) fn header(&self) -> String {
+        format!("Prefer: stream-outcome={}\r\n", self.request_id)
+    }
+
+    /// For the time before the 202. Outlasts the stream, because the request's connection may still bring a grant.
+    pub(crate) async fn early_response(&mut self) -> Result<Value, LockError> {
+        match self.next_event().await {
+            Some(event) => response_of(event),
+            None => pending().await,
+        }
+    }
+
+    /// Records the 202. Only such a claim is abandoned: a grant would lose its stream, and so outlive a process that ends
+    /// before its `DELETE`.
+    pub(crate) fn set_waiting(&mut self, claim_id: Arc<str>) {
+        self.waiting_claim = Some(claim_id);
+    }
+
+    /// For the time after the 202.
+    pub(crate) async fn response(mut self) -> Result<Value, LockError> {
+        response_of(self.next_event().await.ok_or_else(stream_ended)?)
+    }
+
+    async fn next_event(&mut self) -> Option<Value> {
+        let event = self.event.as_mut()?.await.ok();
+        self.event = None;
+        event
+    }
+}
+
+impl Drop for Outcome {
+    fn drop(&mut self) {
+        if let Some((_, claim_id)) = self.outcomes.remove(self.request_id).zip(self.waiting_claim.take()) {
+            locked(&self.outcomes.0).given_up.push(claim_id.to_string());
+        }
+    }
+}
+
+fn response_of(mut event: Value) -> Result<Value, LockError> {
+    let body = event["body"].take();
+    match event["status"].as_u64() {
+        Some(200..300) => Ok(body),
+        _ => Err(LockError::of_problem(&body).unwrap_or_else(|| LockError::unreachable("an outcome is malformed"))),
+    }
+}
+
+fn stream_ended() -> LockError {
+    LockError::unreachable("the event stream broke during the wait")
+}

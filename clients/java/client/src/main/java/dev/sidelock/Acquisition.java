@@ -2,16 +2,15 @@ package dev.sidelock;
 
 import dev.sidelock.Transport.Answer;
 import java.time.Duration;
-import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 
 /**
- * One call for a lock. However it ends, the caller has the lock or nobody has. After {@link #enterQueue}, each attempt has the steps
- * {@link #connect}, {@link #send} and {@link #receive}, so that a {@link PendingLock} can wait between them without a thread.
+ * One call for a lock. However it ends, the caller has the lock or nobody has. Each attempt has the steps {@link #takeTurn},
+ * {@link #connect}, {@link #send}, {@link #readResponse} and {@link #receive}, so that a {@link PendingLock} can wait between them
+ * without a thread.
  */
 final class Acquisition {
     /** The first header of a campaign. */
@@ -20,6 +19,11 @@ final class Acquisition {
     private static final Duration GIVE_BACK_WAIT = Duration.ofMillis(100), DURABLE_GIVE_BACK_WAIT = Duration.ofSeconds(1);
     /** Nothing extends the deadline of a durable claim, so it may be early by this much only. */
     private static final Duration DURABLE_EARLY_MAX = Duration.ofMillis(100);
+
+    /** After the end of the wait, until the sidecar counts as hanging. */
+    private static final Duration OVERDUE_AFTER = Duration.ofSeconds(10);
+    /** For a response that does not wait for the lock. Without one, the connection may be dead. */
+    private static final Duration ACCEPT_MAX = Duration.ofSeconds(15);
 
     private final Keeper keeper;
     private final Request request;
@@ -33,21 +37,32 @@ final class Acquisition {
     private final long waitMs;
     private final CompletableFuture<Void> testEnd;
     private long began = System.nanoTime();
-    /** Null for a call without a wait, and after the wait. */
-    private volatile WaitQueue.Ticket ticket;
     /** Null until the first attempt, and after the claim was given back. */
     private KeptClaim claim;
     private final Outage outage = new Outage();
     private Duration pause;
+    /** The present wait between two steps, or the last one. */
+    private volatile CompletableFuture<Void> waiting;
+    /** Null unless the call queues for a connection, or has one of the limited ones. */
+    private CompletableFuture<Void> turn;
+    private volatile boolean isQueued;
+    /** The last response to another claim while this call was queued, or the beginning of the call. */
+    private volatile long queueMovedAt = began;
     /** Of the last attempt. */
-    private ClientStream stream, opening;
+    private ClientStream stream;
     private volatile Transport.Exchange exchange;
-    private LockException notSent;
-    private long sent;
+    /** Null unless the response may still come on the stream. */
+    private CompletableFuture<Map<String, Object>> outcome;
+    private Answer answer;
+    private long sent, requests;
+    /** Whether the attempt names no stream, because the sidecar of the previous one did not know the stream. */
+    private boolean omitsStream;
     /** Whether an earlier attempt or the queue has used up a part of the wait. */
     private boolean hasWaited;
     /** Whether the sidecar may have the claim, now and before the last attempt. */
     private boolean mayExist, existedBefore;
+    /** Whether the sidecar may have a request that no closed connection cancels. */
+    private boolean mayWaitOnStream;
 
     Acquisition(Keeper keeper, Request request, Map<String, Object> origin, String headers, KeptClaim.ReentryKey reentry,
                 Thread owner) {
@@ -65,8 +80,16 @@ final class Acquisition {
     private void hangUp() {
         var pending = exchange;
         if (pending != null) pending.abort();
-        var queued = ticket;
-        if (queued != null) queued.turn().complete(null);
+        var wait = waiting;
+        if (wait != null) wait.complete(null);
+    }
+
+    /** Completes with the event, or when the call has to end. */
+    private CompletableFuture<?> until(CompletableFuture<?> event) {
+        if (event.isDone()) return event;
+        var wait = waiting = TimeLimit.until(event, this::nanosLeft);
+        if (testEnd.isDone()) wait.complete(null);
+        return wait;
     }
 
     private void failIfTestHasEnded() {
@@ -77,85 +100,107 @@ final class Acquisition {
     Lock run() throws InterruptedException {
         Lock lock = null;
         try {
-            var turn = new CountDownLatch(1);
-            enterQueue(Blocks.isInside()).thenRun(turn::countDown);
-            turn.await();
             while (true) {
-                connect();
+                Threads.await(takeTurn());
+                Threads.await(connect());
                 send();
+                Threads.await(readResponse());
                 lock = receive();
                 if (lock != null) return lock;
                 Thread.sleep(pause.toMillis());
             }
         } finally {
-            leaveQueue();
             if (lock == null) Threads.await(giveBack(), giveBackWait());
         }
     }
 
-    /** The result completes when the call may go to the sidecar, or its wait is over. Call {@link #leaveQueue} in any case. */
-    CompletableFuture<?> enterQueue(boolean isInBlock) {
-        if (waitMs <= 0) return CompletableFuture.completedFuture(null);
-        boolean mustReachSidecar = request.hasOwnerOrPriority() || headers.startsWith(CANDIDATE);
-        ticket = WaitQueue.OF_PROCESS.enter(mustReachSidecar ? null : List.of(keeper, request.locksAndModes()), isInBlock);
-        hasWaited |= !ticket.turn().isDone();
-        if (testEnd.isDone()) hangUp();
-        return Threads.completeAfter(ticket.turn(), TimeUnit.MILLISECONDS.toNanos(waitMs - millisSince(began)));
+    /** Begins an attempt. The result completes when {@link #connect} can follow. */
+    CompletableFuture<?> takeTurn() {
+        answer = null;
+        turn = keeper.sidecar.claims.enter();
+        isQueued = !turn.isDone();
+        hasWaited |= isQueued;
+        return until(turn);
     }
 
-    void leaveQueue() {
-        if (ticket != null) WaitQueue.OF_PROCESS.leave(ticket);
-        ticket = null;
+    private void endTurn() {
+        if (turn != null) keeper.sidecar.claims.leave(turn, answer != null && answer.isResponse());
+        turn = null;
     }
 
-    /** Begins an attempt. The result completes when {@link #send} need not wait for the stream. */
+    /** The result completes when {@link #send} can follow. */
     CompletableFuture<?> connect() {
         failIfTestHasEnded();
-        if (ticket != null && !WaitQueue.OF_PROCESS.isAdmitted(ticket)) throw WaitQueue.OF_PROCESS.timeout();
-        if (claim != null && claim.isLost()) giveBack();
+        if (!turn.isDone()) throw timeout();
+        queueMovedAt = queueMovedAt();
+        isQueued = false;
+        if (claim != null && claim.isLost()) giveClaimBack();
         if (claim == null) beginClaim();
-        notSent = null;
-        opening = claim.chooseStream();
-        return opening.whenOpen();
+        if (omitsStream) return CompletableFuture.completedFuture(null);
+        stream = claim.chooseStream();
+        return until(stream.whenOpen());
     }
 
     private void beginClaim() {
         claim = new KeptClaim(keeper, Sidecar.newId(), request, reentry);
-        stream = null;
-        mayExist = false;
+        mayExist = mayWaitOnStream = false;
         keeper.add(claim);
     }
 
-    void send() throws InterruptedException {
-        if (notSent != null) return;
+    void send() {
+        failIfTestHasEnded();
+        existedBefore = mayExist;
         try {
-            opening.awaitOpen(nanosLeft());
-            stream = opening;
-            var path = Sidecar.claimPath(claim.id) + "?client=" + stream.clientId();
-            sent = System.nanoTime();
-            exchange = keeper.sidecar.transport.send("PUT", path, headers, body(), nanosLeft());
-            existedBefore = mayExist;
-            mayExist = true; // stays so after an interrupt
-            if (testEnd.isDone()) hangUp();
+            stream.throwUnlessOpen();
+            var path = Sidecar.claimPath(claim.id) + (omitsStream ? "" : "?client=" + stream.clientId());
+            if (!omitsStream && stream.sendsOutcomes()) {
+                var requestId = claim.id + "-" + requests++;
+                outcome = stream.outcomes.expect(requestId);
+                put(path, "Prefer: stream-outcome=" + requestId + "\r\n", Math.min(nanosLeft(), ACCEPT_MAX.toNanos()));
+                mayWaitOnStream = true;
+            } else {
+                if (waitMs > 0) endTurn(); // the request blocks, and must not hold up the holder's further claims
+                put(path, "", nanosLeft());
+            }
         } catch (LockException error) {
-            notSent = error;
+            answer = new Answer(Transport.NOT_SENT, null, error);
         }
     }
 
-    /** Completes when {@link #receive} need not wait for the lock. */
+    private void put(String path, String preference, long patienceNanos) {
+        sent = System.nanoTime();
+        exchange = keeper.sidecar.transport.send("PUT", path, headers + preference, body(), patienceNanos);
+        mayExist = true; // stays so after an interrupt
+        if (testEnd.isDone()) hangUp();
+    }
+
+    /** Completes when {@link #readResponse} need not wait. */
     CompletableFuture<?> whenAnswered() { return exchange == null ? CompletableFuture.completedFuture(null) : exchange.whenAnswered(); }
+
+    /** Gives the connection back. The result completes when {@link #receive} can follow. */
+    CompletableFuture<?> readResponse() throws InterruptedException {
+        try {
+            if (exchange != null) answer = exchange.answer();
+        } finally {
+            exchange = null;
+            endTurn();
+        }
+        return outcome != null && answer.status() == 202 ? until(outcome) : CompletableFuture.completedFuture(null);
+    }
 
     /** Ends an attempt. Returns null if another one is to follow, after {@link #pause}. */
     Lock receive() throws InterruptedException {
-        var answer = readAnswer();
+        if (outcome != null) takeOutcome();
+        // A proxy that reports an error may have passed the request on.
+        boolean isInDoubt = answer.status() == Transport.NO_ANSWER || answer.status() >= 500 && answer.error().isUnreachable();
+        if (answer.isResponse() && !isInDoubt) mayWaitOnStream = false;
+        if (answer.error() != null && !isInDoubt) mayExist = existedBefore;
         failIfTestHasEnded();
         hasWaited = true;
         try {
             return claim.start(refresh(Claim.of(answer.orThrow(), sent)), stream, owner);
         } catch (LockException error) {
-            if (nanosLeft() <= 0 && isLongWait())
-                throw new LockException("wait-timeout", "the lock was not granted within " + waitMs + " ms", true);
-            if (nanosLeft() <= 0 && answer.error() != null) throw LockException.silent();
+            if (nanosLeft() <= 0 && (isLongWait() || !answer.isResponse())) throw timeout();
             pause = prepareRepeat(answer.status(), error).orElseThrow(() -> error.isLoss() ? LockException.beforeGrant(error) : error);
             return null;
         }
@@ -163,27 +208,43 @@ final class Acquisition {
 
     Duration pause() { return pause; }
 
-    private Answer readAnswer() throws InterruptedException {
-        if (exchange == null) return new Answer(Transport.NOT_SENT, null, notSent);
-        try {
-            var answer = exchange.answer();
-            // A proxy that reports an error may have passed the request on.
-            boolean isInDoubt = answer.status() == Transport.NO_ANSWER || answer.status() >= 500 && answer.error().isUnreachable();
-            if (answer.error() != null && !isInDoubt) mayExist = existedBefore;
-            return answer;
-        } finally {
-            exchange = null;
+    /** An outcome also counts if its 202 was lost. */
+    private void takeOutcome() {
+        var event = stopExpectingOutcome();
+        if (event != null) {
+            int status = ((Long) event.get("status")).intValue();
+            var body = Json.object(event.get("body"));
+            answer = status < 300 ? new Answer(status, body, null) : new Answer(status, null, LockException.of(body));
+        } else if (answer.status() == 202) {
+            var detail = "the event stream from the sidecar at " + keeper.endpoint + " broke during the wait";
+            answer = new Answer(Transport.NO_ANSWER, null, LockException.unreachable(detail));
         }
+    }
+
+    /** Returns the event if it has come. */
+    private Map<String, Object> stopExpectingOutcome() {
+        var expected = outcome;
+        outcome = null;
+        expected.complete(null);
+        return expected.join();
+    }
+
+    private LockException timeout() {
+        if (!isLongWait()) return LockException.silent();
+        return new LockException("wait-timeout", "the lock was not granted within " + waitMs + " ms", true);
     }
 
     /** Returns the pause; empty if the call fails. The status is that of the PUT. */
     private Optional<Duration> prepareRepeat(int status, LockException error) {
+        // A load balancer may have chosen another sidecar, and any sidecar can serve a durable claim.
+        omitsStream = status == 404 && error.isNotFound() && request.isDurable() && !omitsStream;
+        if (omitsStream) return Optional.of(Duration.ZERO);
         // A sidecar that has restarted may be unable to continue the claim.
         if (error.code.equals("claim-conflict") && mayExist) {
             Threads.await(giveBack(), giveBackWait());
             return Optional.of(Sidecar.RETRY);
         }
-        if (!Outage.isOutage(error) || opening != null && opening.isBuffered()) return Optional.empty();
+        if (!Outage.isOutage(error) || stream.isBuffered()) return Optional.empty();
         if (status == Transport.NOT_SENT && error.isUnreachable()) {
             if (keeper.hasTestEnded()) return Optional.empty(); // a test server does not come back
             if (waitMs > 0) DefaultAddress.refuseWaitBeforeTestServer(keeper, error);
@@ -192,7 +253,9 @@ final class Acquisition {
         if (streamIsGone) keeper.retireStream(stream);
         // The error of an outage must come before the wait-timeout with which the client ends a long wait.
         long waitLeftMs = Math.max(waitMs, 0) - millisSince(began) - (isLongWait() ? Outage.PAUSE_MAX_MS : 0);
-        var length = outage.pause(error, waitLeftMs, streamIsGone || status == Transport.NO_ANSWER);
+        // Nobody renews a grant that lies unread, as in a frozen process.
+        boolean hasExpiredUnread = "ttl-expired".equals(error.reason) && !request.isDurable();
+        var length = outage.pause(error, waitLeftMs, streamIsGone || status == Transport.NO_ANSWER || hasExpiredUnread);
         if (length.isEmpty() || streamIsGone) return length;
         boolean isFinal = Outage.FINAL_CODES.contains(error.code) && !request.isDurable();
         mayExist |= status != Transport.NOT_SENT && !isFinal;
@@ -204,10 +267,12 @@ final class Acquisition {
     private boolean isLongWait() { return waitMs > Request.WAIT_MS_MAX; }
 
     /** Until the client itself ends the call. */
-    long nanosLeft() {
-        long limitMs = isLongWait() ? waitMs : Math.max(waitMs, 0) + 2 * Sidecar.ANSWER_MAX.toMillis();
-        return TimeUnit.MILLISECONDS.toNanos(limitMs) - (System.nanoTime() - began);
+    private long nanosLeft() {
+        long waitNanos = TimeUnit.MILLISECONDS.toNanos(Math.max(waitMs, 0)), passed = System.nanoTime() - began;
+        return isLongWait() ? waitNanos - passed : Math.max(waitNanos, queueMovedAt() - began) + OVERDUE_AFTER.toNanos() - passed;
     }
+
+    private long queueMovedAt() { return isQueued ? keeper.sidecar.claims.answeredAt() : queueMovedAt; }
 
     private String body() {
         var fields = request.fields();
@@ -228,25 +293,33 @@ final class Acquisition {
         if (granted.isGranted() && System.nanoTime() - granted.sent() < earlyMax) return granted;
         try {
             // A durable renewal would cost a commit. But a sidecar that has restarted since the grant promises nothing without one.
-            var shown = request.isDurable() ? keeper.sidecar.show(granted.id()) : null;
+            var shown = request.isDurable() ? keeper.sidecar.showGrant(granted.id()) : null;
             if (shown != null && shown.safeForNanos() > 0) return shown;
         } catch (LockException error) {
             if (!error.isOverloaded()) throw error;
         }
-        return keeper.sidecar.renew(granted.id(), null); // a full sidecar of any release admits this
+        return keeper.sidecar.renewGrant(granted.id()); // a full sidecar of any release admits this
     }
 
-    /** Undoes a claim that the caller does not get. If the DELETE overtakes the claim, the sidecar refuses the claim. */
+    /** Ends the attempt, and undoes a claim that the caller does not get. */
     CompletableFuture<Void> giveBack() {
+        hangUp();
+        endTurn();
+        if (outcome != null) stopExpectingOutcome();
+        return giveClaimBack();
+    }
+
+    /** If the DELETE overtakes the claim, the sidecar refuses the claim. */
+    private CompletableFuture<Void> giveClaimBack() {
         var unused = claim;
         claim = null;
-        hangUp();
         if (unused == null) return CompletableFuture.completedFuture(null);
         keeper.remove(unused);
         if (!mayExist) {
             keeper.retire(unused);
             return CompletableFuture.completedFuture(null);
         }
+        if (mayWaitOnStream) keeper.cancelWait(unused);
         return keeper.cleanUp(unused, "?unused=true");
     }
 

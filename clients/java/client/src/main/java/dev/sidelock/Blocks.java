@@ -46,13 +46,6 @@ final class Blocks {
         }
     }
 
-    /** Whether this thread runs a block. */
-    static boolean isInside() {
-        var blocks = CURRENT.get();
-        if (blocks.thread == null && blocks.parent == null) CURRENT.remove(); // or the thread would keep the package's classes
-        return !blocks.locks.isEmpty();
-    }
-
     /** May run on another thread: a transaction manager ends a transaction there after its timeout. */
     void remove(Lock lock) {
         locks.remove(lock);

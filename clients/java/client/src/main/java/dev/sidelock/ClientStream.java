@@ -2,24 +2,24 @@ package dev.sidelock;
 
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.LockSupport;
 
 /**
- * The connection to which the claims of this process are bound. The sidecar reports losses on it, and takes its end for the
- * death of the process. Only its own thread uses it, so no interrupt closes it.
+ * The connection to which the claims of this process are bound. The sidecar reports losses and the outcomes of waits on it, and
+ * takes its end for the death of the process. Only its own thread uses it, so no interrupt closes it.
  */
 final class ClientStream {
     /** A stream opens at once. Twice this time is less than the 10 s after which a call gives up without knowing why. */
     private static final Duration OPEN_MAX = Duration.ofSeconds(4);
     /** Keeps the reader from spinning while the heap is full. */
     private static final Duration FAILURE_PAUSE = Duration.ofMillis(50);
-    /** Without it, a frozen process would keep its locks, which it counts as lost. */
-    private static final String PREFERENCES = "Prefer: require-renewals\r\n";
+    /** Without the first, a frozen process would keep its locks, which it counts as lost. */
+    private static final String PREFERENCES = "Prefer: require-renewals, stream-outcomes\r\n";
 
+    final Outcomes outcomes = new Outcomes();
     private final Keeper keeper;
     private final Transport transport;
     /** Has null, or why the stream did not open. */
@@ -28,7 +28,7 @@ final class ClientStream {
     /** Of the last attempt to open the stream; null before the first. */
     private volatile String clientId;
     private volatile Connection connection;
-    private volatile boolean isBuffered, isClosed;
+    private volatile boolean sendsOutcomes, isBuffered, isClosed;
 
     ClientStream(Keeper keeper) {
         this.keeper = keeper;
@@ -38,6 +38,9 @@ final class ClientStream {
     /** Final once the stream is open. */
     String clientId() { return clientId; }
 
+    /** Sidecars up to 0.6.0 do not. */
+    boolean sendsOutcomes() { return sendsOutcomes; }
+
     /** Whether the stream has failed to open because a proxy holds it back, which no wait cures. */
     boolean isBuffered() { return isBuffered; }
 
@@ -46,9 +49,15 @@ final class ClientStream {
     /** Has no {@code finally} that closes the stream, because the process and its work can outlive an {@link Error} here. */
     private void follow() {
         if (!open()) return;
-        var end = readUntilEnd();
-        boolean isBroken = !isClosed;
-        keeper.disconnect(this);
+        IOException end;
+        boolean isBroken;
+        try {
+            end = readUntilEnd();
+            isBroken = !isClosed;
+            keeper.disconnect(this);
+        } finally {
+            outcomes.end(); // last, so that the calls repeat their requests on a new stream
+        }
         if (isBroken) transport.warnOfBrokenStream(end);
     }
 
@@ -58,6 +67,8 @@ final class ClientStream {
         boolean isOpen = false;
         try {
             connect();
+            sendsOutcomes = connection.hasApplied("stream-outcomes");
+            if (!isClosed) transport.openSpare();
             isOpen = true;
         } catch (LockException error) {
             failure = error.isNotFound() ? tooOld() : error;
@@ -93,11 +104,7 @@ final class ClientStream {
         connection = transport.open();
         if (isClosed) throw LockException.silent();
         try {
-            transport.openEvents(connection, "/v1/clients/" + clientId + "/events", PREFERENCES, OPEN_MAX);
-            return true;
-        } catch (LockException error) {
-            if (isClosed || !connection.isClosed()) throw error;
-            return false;
+            return transport.openEvents(connection, "/v1/clients/" + clientId + "/events", PREFERENCES, OPEN_MAX);
         } catch (InterruptedException interrupted) {
             throw LockException.unreachable("the thread of the event stream was interrupted");
         }
@@ -115,13 +122,14 @@ final class ClientStream {
 
     /**
      * Returns only when the stream has ended, with the cause: an earlier close would free the locks. A failure, such as a full heap,
-     * can skip an event. The next renewal then reports that loss.
+     * can skip an event. The next renewal then reports a loss, and a repeated request gets an outcome.
      */
     private IOException readUntilEnd() {
         IOException end = null;
-        while (!connection.hasEnded()) {
+        for (boolean mayHaveSkipped = false; !connection.hasEnded(); mayHaveSkipped = true) {
             try {
-                end = Transport.readEvents(connection, keeper::onEvent);
+                if (mayHaveSkipped) outcomes.failPending();
+                end = Transport.readEvents(connection, this::onEvent);
             } catch (InterruptedException | RuntimeException | Error failure) {
                 LockSupport.parkNanos(FAILURE_PAUSE.toNanos());
             }
@@ -129,16 +137,17 @@ final class ClientStream {
         return end;
     }
 
-    /** Completes when {@link #awaitOpen} need not wait any more. */
+    private void onEvent(Map<String, Object> event) {
+        if (event.get("request_id") instanceof String id) outcomes.deliver(id, event);
+        else keeper.onEvent(event);
+    }
+
+    /** Completes when the stream has opened, or has failed to. */
     CompletableFuture<?> whenOpen() { return opened; }
 
-    void awaitOpen(long patienceNanos) throws InterruptedException {
-        try {
-            var error = opened.get(patienceNanos, TimeUnit.NANOSECONDS);
-            if (error != null) throw error.copy();
-        } catch (TimeoutException | ExecutionException late) {
-            throw LockException.silent();
-        }
+    void throwUnlessOpen() {
+        if (!opened.isDone()) throw LockException.silent();
+        if (opened.join() != null) throw opened.join().copy();
     }
 
     void close() {

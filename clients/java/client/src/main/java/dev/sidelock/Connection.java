@@ -8,7 +8,6 @@ import java.net.SocketAddress;
 import java.net.SocketOption;
 import java.net.StandardProtocolFamily;
 import java.net.StandardSocketOptions;
-import java.net.UnixDomainSocketAddress;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
 import java.nio.channels.SocketChannel;
@@ -17,7 +16,7 @@ import java.time.Duration;
 import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 import javax.net.ssl.SSLEngine;
 import javax.net.ssl.SSLException;
 
@@ -28,7 +27,7 @@ import javax.net.ssl.SSLException;
 final class Connection implements Closeable {
     /** Of a body or a line. A lock with many holders and a full queue is far below. */
     private static final int BYTES_MAX = 16 << 20;
-    /** A stream and an endless wait have no time limit of their own. A cold JVM can need seconds for its first handshake. */
+    /** An endless wait has no time limit of its own. A cold JVM can need seconds for its first handshake. */
     private static final Duration HANDSHAKE_MAX = Duration.ofSeconds(10);
     /**
      * A dead peer shows after 10 s + 3 x 5 s. These are names of {@code jdk.net.ExtendedSocketOptions}, because a runtime may lack
@@ -36,7 +35,8 @@ final class Connection implements Closeable {
      */
     private static final Map<String, Integer> KEEP_ALIVE = Map.of("TCP_KEEPIDLE", 10, "TCP_KEEPINTERVAL", 5, "TCP_KEEPCOUNT", 3);
 
-    private final SocketAddress address;
+    /** Is asked only when connecting, because a spare connection can be days old by then. */
+    private final Supplier<SocketAddress> address;
     private final SocketChannel socket;
     /** Null without TLS. */
     private final SSLEngine engine;
@@ -46,16 +46,17 @@ final class Connection implements Closeable {
     /** Of the present answer; -1 if its head has none. */
     private int length;
     private boolean isChunked, isLast, hasEnded;
+    /** The header {@code Preference-Applied} of the present answer, in lower case. */
+    private String applied;
     private long answeredAt;
     /** The unread bytes of the present chunk. */
     private int chunkLeft;
     /** Null unless the {@link Poller} watches the socket. */
     private volatile CompletableFuture<Void> readable;
 
-    Connection(SocketAddress address, SSLEngine engine) throws IOException {
+    Connection(Supplier<SocketAddress> address, boolean isUnix, SSLEngine engine) throws IOException {
         this.address = address;
         this.engine = engine;
-        boolean isUnix = address instanceof UnixDomainSocketAddress;
         socket = isUnix ? SocketChannel.open(StandardProtocolFamily.UNIX) : SocketChannel.open();
         if (!isUnix) setTcpOptions();
     }
@@ -74,7 +75,7 @@ final class Connection implements Closeable {
 
     void send(String head, String body) throws IOException {
         if (channel == null) {
-            socket.connect(address);
+            socket.connect(address.get());
             channel = engine == null ? socket : handshake();
         }
         var text = head + "Content-Length: " + body.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + body;
@@ -82,14 +83,14 @@ final class Connection implements Closeable {
     }
 
     private ByteChannel handshake() throws IOException {
-        var hangUp = Threads.TIMER.schedule(this::close, HANDSHAKE_MAX.toNanos(), TimeUnit.NANOSECONDS);
+        var hangUp = TimeLimit.after(HANDSHAKE_MAX.toNanos(), this::close);
         try {
             return TlsChannel.open(socket, engine);
         } catch (SSLException | RuntimeException refusal) { // an empty trust store is a RuntimeException
             throw LockException.tlsFailure("the TLS handshake with " + engine.getPeerHost() + " failed (" + refusal.getMessage()
                 + "): check the address, the server's certificate and SIDELOCK_API_CA_FILE");
         } finally {
-            hangUp.cancel(false);
+            hangUp.cancel();
         }
     }
 
@@ -121,15 +122,19 @@ final class Connection implements Closeable {
         int status = Integer.parseInt(first.substring(9, 12));
         length = status == 204 ? 0 : -1;
         isChunked = false;
+        applied = "";
         isLast = first.startsWith("HTTP/1.0");
         for (var line = line(); !line.isEmpty(); line = line()) {
             var header = line.toLowerCase(Locale.ROOT);
             if (header.startsWith("content-length:")) length = Integer.parseInt(header.substring(header.indexOf(':') + 1).strip());
+            if (header.startsWith("preference-applied:")) applied += header;
             isChunked |= header.startsWith("transfer-encoding:");
             isLast |= header.startsWith("connection:") && header.contains("close");
         }
         return status;
     }
+
+    boolean hasApplied(String preference) { return applied.contains(preference); }
 
     /** The whole body of the answer. */
     String body() throws IOException {
@@ -154,11 +159,13 @@ final class Connection implements Closeable {
             if (chunkLeft == 0) chunkLeft = nextChunkSize();
             hasEnded |= chunkLeft == 0;
             if (chunkLeft == 0 || !fill()) throw new EOFException("the stream has ended");
-            chunkLeft--;
-            if (received.get(received.position()) == '\n') break;
-            copy(1, line);
+            int part = Math.min(chunkLeft, bytesBeforeLineEnd());
+            copy(part, line);
+            chunkLeft -= part;
+            if (chunkLeft > 0 && received.hasRemaining()) break;
         }
         received.get();
+        chunkLeft--;
         return line.toString(StandardCharsets.UTF_8).stripTrailing();
     }
 
@@ -176,14 +183,18 @@ final class Connection implements Closeable {
     private String line() throws IOException {
         var line = new ByteArrayOutputStream();
         while (fill()) {
-            int end = received.position();
-            while (end < received.limit() && received.get(end) != '\n') end++;
-            copy(end - received.position(), line);
+            copy(bytesBeforeLineEnd(), line);
             if (!received.hasRemaining()) continue;
             received.get();
             return line.toString(StandardCharsets.UTF_8).stripTrailing();
         }
         throw new EOFException("the connection was closed");
+    }
+
+    private int bytesBeforeLineEnd() {
+        int end = received.position();
+        while (end < received.limit() && received.get(end) != '\n') end++;
+        return end - received.position();
     }
 
     private void copy(int count, ByteArrayOutputStream to) throws IOException {

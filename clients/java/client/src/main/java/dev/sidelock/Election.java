@@ -121,8 +121,7 @@ public final class Election {
 
     private static boolean tryOpen(Transport transport, Connection connection, String path) throws InterruptedException {
         try {
-            transport.openEvents(connection, path, "", OPEN_MAX);
-            return true;
+            return transport.openEvents(connection, path, "", OPEN_MAX);
         } catch (LockException error) {
             if (error.isWorthRepeating()) return false;
             throw error;

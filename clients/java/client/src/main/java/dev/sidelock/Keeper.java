@@ -41,7 +41,7 @@ final class Keeper {
     private final Pool cleaners = Pool.bounded(WORKERS_MAX);
     /** Requested or held, and not durable. */
     private final Map<String, KeptClaim> claims = new HashMap<>();
-    /** Ids that the sidecar has yet to unbind. */
+    /** Ids that the sidecar has yet to unbind, or whose waits it has yet to cancel. */
     private final Set<String> abandoned = new HashSet<>();
     /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
     private final Set<KeptClaim> users = new HashSet<>();
@@ -97,7 +97,8 @@ final class Keeper {
 
     /** Gets the claims from the time at which the stream was retired. A renewal may have bound each granted one to it. */
     private synchronized void closeWhenUnused(ClientStream retired, Map<KeptClaim, Boolean> wasGranted) {
-        boolean isNeeded = wasGranted.keySet().stream().anyMatch(it -> (wasGranted.get(it) || it.isBoundTo(retired)) && it.needsStream());
+        boolean isNeeded = retired.outcomes.arePending()
+            || wasGranted.keySet().stream().anyMatch(it -> (wasGranted.get(it) || it.isBoundTo(retired)) && it.needsStream());
         if (!isNeeded || retired.isClosed()) retired.close();
         else Threads.TIMER.schedule(() -> closeWhenUnused(retired, wasGranted), RETIRED_CHECK_EVERY.toNanos(), TimeUnit.NANOSECONDS);
     }
@@ -141,6 +142,7 @@ final class Keeper {
 
     private void closeStream() {
         if (stream != null) stream.close();
+        sidecar.transport.closeSpare();
         if (wake != null) wake.cancel(false);
         if (idleCheck != null) idleCheck.cancel(false);
         stream = null;
@@ -215,8 +217,13 @@ final class Keeper {
     }
 
     /** Lets a claim end with its lease. */
-    synchronized void abandon(KeptClaim claim) {
-        if (claim.isDurable || stream == null) return;
+    void abandon(KeptClaim claim) {
+        if (!claim.isDurable) cancelWait(claim);
+    }
+
+    /** Ends a request whose outcome is still to come. Faster than the deletion, because one renewal ends a thousand. */
+    synchronized void cancelWait(KeptClaim claim) {
+        if (stream == null) return;
         abandoned.add(claim.id);
         wakeBy(System.nanoTime());
     }
@@ -239,13 +246,15 @@ final class Keeper {
     private void round() {
         try {
             var current = stream();
-            current.awaitOpen(Sidecar.ANSWER_MAX.toNanos());
+            Threads.await(current.whenOpen(), Sidecar.ANSWER_MAX);
+            current.throwUnlessOpen();
             var due = takeDue(current);
             sendBatches(current, "claims", due.renewed());
             sendBatches(current, "abandon", due.abandoned());
             synchronized (this) {
                 due.abandoned().forEach(abandoned::remove);
             }
+            if (!current.isClosed()) sidecar.transport.openSpare();
         } catch (InterruptedException | LockException failed) {
             // The deadlines stand until the next round.
         } finally {

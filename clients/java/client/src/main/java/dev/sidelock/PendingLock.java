@@ -34,29 +34,25 @@ final class PendingLock {
     /** Unless the hook returns null, the grant is given back. A new claim begins when the hook's future completes. */
     void askBeforeGrant(Supplier<CompletableFuture<Void>> hook) { onGrant = hook; }
 
-    void start() { run(this::enterQueue); }
+    void start() { run(this::takeTurn); }
 
-    /** A block does not wait for an asynchronous call, and can start thousands of them. */
-    private void enterQueue() { next(acquisition.enterQueue(false), this::connect); }
+    private void takeTurn() { next(acquisition.takeTurn(), this::connect, keeper.senders); }
 
-    private void connect() {
-        var opened = acquisition.connect();
-        long patience = acquisition.nanosLeft();
-        Threads.completeAfter(next(opened, this::send, keeper.senders), patience);
-    }
+    private void connect() throws InterruptedException { continueAfter(acquisition.connect(), this::send, keeper.senders); }
 
-    private void send() throws InterruptedException {
+    private void send() {
         acquisition.send();
-        next(acquisition.whenAnswered(), this::receive);
+        next(acquisition.whenAnswered(), this::readResponse);
     }
+
+    private void readResponse() throws InterruptedException { continueAfter(acquisition.readResponse(), this::receive, keeper.workers); }
 
     private void receive() throws InterruptedException {
         var lock = acquisition.receive();
         if (lock == null) {
-            Threads.completeAfter(next(new CompletableFuture<>(), this::connect), acquisition.pause().toNanos());
+            Threads.completeAfter(next(new CompletableFuture<>(), this::takeTurn), acquisition.pause().toNanos());
             return;
         }
-        acquisition.leaveQueue();
         var pause = onGrant.get();
         if (pause != null) {
             acquisition.forgetClaim();
@@ -71,7 +67,13 @@ final class PendingLock {
 
     private void restart() {
         acquisition.restartWait();
-        enterQueue();
+        takeTurn();
+    }
+
+    /** Like {@link #next}, on one of these threads. Saves the change of threads if the event is over. */
+    private void continueAfter(CompletableFuture<?> event, Step step, Executor threads) throws InterruptedException {
+        if (event.isDone()) step.run();
+        else next(event, step, threads);
     }
 
     private CompletableFuture<Void> next(CompletableFuture<?> event, Step step) { return next(event, step, keeper.workers); }
@@ -97,9 +99,7 @@ final class PendingLock {
     }
 
     private CompletableFuture<Boolean> giveBack() {
-        var deleted = acquisition.giveBack();
-        acquisition.leaveQueue();
-        return CompletableFuture.allOf(deleted, declined).handle((done, error) -> undone.complete(null));
+        return CompletableFuture.allOf(acquisition.giveBack(), declined).handle((done, error) -> undone.complete(null));
     }
 
     /** Ends the wait with this error, and waits for the claim to be deleted. Returns the lock if the caller has got it before. */

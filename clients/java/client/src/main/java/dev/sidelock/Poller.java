@@ -9,7 +9,7 @@ import java.nio.channels.SocketChannel;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
-/** The one thread that waits for the answers to all asynchronous calls. It starts with such a call, and ends when idle. */
+/** The one thread that waits for the responses to all asynchronous claims. It starts with such a claim, and ends when idle. */
 final class Poller {
     /** Null while no thread runs. Written under the monitor of the class. */
     private static volatile Poller current;

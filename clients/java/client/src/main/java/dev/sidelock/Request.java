@@ -98,7 +98,6 @@ public final class Request {
     boolean isDurable() { return Boolean.TRUE.equals(body.get("durable")); }
     boolean isReentrant() { return isReentrant; }
     boolean isAsyncRelease() { return isAsyncRelease; }
-    boolean hasOwnerOrPriority() { return body.containsKey("owner") || number("priority", 0) != 0; }
     long number(String field, long absent) { return body.get(field) instanceof Number number ? number.longValue() : absent; }
     long waitMs() { return number("wait_ms", Boolean.TRUE.equals(body.get("queue")) ? WAIT_MS_MAX : 0); }
 

@@ -6,6 +6,7 @@ import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.HexFormat;
 import java.util.Map;
+import java.util.function.LongSupplier;
 
 /** The API of the sidecar, as far as claims need it. */
 final class Sidecar {
@@ -17,6 +18,9 @@ final class Sidecar {
     private static final SecureRandom RANDOM = new SecureRandom();
 
     final Transport transport;
+    /** The requests that come in bursts. Each kind has its own limit, so that a holder never waits behind new claims. */
+    final ConnectionLimit claims = new ConnectionLimit(256);
+    private final ConnectionLimit deadlines = new ConnectionLimit(256), releases = new ConnectionLimit(1024);
 
     Sidecar(Transport transport) { this.transport = transport; }
 
@@ -38,31 +42,62 @@ final class Sidecar {
 
     /** For requests that wait for no lock, and can be repeated. Returns an empty object if the answer has no body. */
     Map<String, Object> ask(String method, String path, String body) throws InterruptedException {
-        return ask(method, path, "", body, ANSWER_MAX);
+        return ask(method, path, "", body, ANSWER_MAX.toNanos());
     }
 
-    private Map<String, Object> ask(String method, String path, String headers, String body, Duration patience)
+    private Map<String, Object> ask(String method, String path, String headers, String body, long patienceNanos)
             throws InterruptedException {
-        long end = System.nanoTime() + patience.toNanos();
-        var answer = transport.exchange(method, path, headers, body, patience.toNanos());
+        long end = System.nanoTime() + patienceNanos;
+        var answer = transport.exchange(method, path, headers, body, patienceNanos);
         long left = end - System.nanoTime();
         // The pooled connection may have been dead.
         if (answer.status() == Transport.NO_ANSWER && left > 0) answer = transport.exchange(method, path, headers, body, left);
         return answer.orThrow();
     }
 
-    /** Gives the lock of a claim back. An interrupt does not stop it: it is short, and has to arrive. */
-    void release(String path, String headers, Duration patience) {
-        Threads.uninterruptibly(() -> retry(patience, () -> ask("DELETE", path, headers, "", patience)));
+    /** The request gets the time that is left when its turn comes. */
+    private static <T> T inTurn(ConnectionLimit limit, Duration patience, TimedCall<T> request) throws InterruptedException {
+        long entered = System.nanoTime();
+        LongSupplier nanosLeft = () -> patience.toNanos() - (System.nanoTime() - entered) + Math.max(limit.answeredAt() - entered, 0);
+        var turn = limit.enter();
+        boolean wasAnswered = false;
+        try {
+            Threads.await(TimeLimit.until(turn, nanosLeft));
+            if (!turn.isDone()) throw LockException.silent();
+            var result = request.run(nanosLeft.getAsLong());
+            wasAnswered = true;
+            return result;
+        } catch (LockException error) {
+            wasAnswered = !error.isUnreachable();
+            throw error;
+        } finally {
+            limit.leave(turn, wasAnswered);
+        }
     }
 
-    /** Shows a claim that holds its lock. Throws if it does not. */
-    Claim show(String id) throws InterruptedException { return holding("GET", claimPath(id), ""); }
+    private interface TimedCall<T> {
+        T run(long patienceNanos) throws InterruptedException;
+    }
+
+    /** Gives the lock of a claim back. An interrupt does not stop it: it is short, and has to arrive. */
+    void release(String path, String headers, Duration patience) {
+        Threads.uninterruptibly(() -> retry(patience, () -> inTurn(releases, patience, left -> ask("DELETE", path, headers, "", left))));
+    }
+
+    /** Shows a claim that was just granted. Throws if it does not hold its lock. */
+    Claim showGrant(String id) throws InterruptedException {
+        return inTurn(deadlines, ANSWER_MAX, left -> holding("GET", claimPath(id), "", left));
+    }
+
+    /** Like {@link #showGrant}, but starts the lease anew. */
+    Claim renewGrant(String id) throws InterruptedException {
+        return inTurn(deadlines, ANSWER_MAX, left -> holding("POST", claimPath(id) + "/renew", "{}", left));
+    }
 
     /** Renews a claim for a time from now; null means for as long as before. */
     Claim renew(String id, Duration ttl) throws InterruptedException {
         var body = ttl == null ? "{}" : Json.write(Map.of("ttl_ms", Request.millis(ttl)));
-        return holding("POST", claimPath(id) + "/renew", body);
+        return holding("POST", claimPath(id) + "/renew", body, ANSWER_MAX.toNanos());
     }
 
     /**
@@ -71,15 +106,15 @@ final class Sidecar {
      */
     Claim refresh(Claim renewed) throws InterruptedException {
         try {
-            return renewed.extendedTo(show(renewed.id()).deadline());
+            return renewed.extendedTo(holding("GET", claimPath(renewed.id()), "", ANSWER_MAX.toNanos()).deadline());
         } catch (LockException error) {
             return renewed;
         }
     }
 
-    private Claim holding(String method, String path, String body) throws InterruptedException {
+    private Claim holding(String method, String path, String body, long patienceNanos) throws InterruptedException {
         long sent = System.nanoTime();
-        var claim = Claim.of(ask(method, path, body), sent);
+        var claim = Claim.of(ask(method, path, "", body, patienceNanos), sent);
         if (claim.state().equals("jeopardy")) throw new LockException("jeopardy", "the sidecar cannot reach the cluster", true);
         if (!claim.isGranted()) throw LockException.lost(claim.why());
         return claim;

@@ -32,6 +32,14 @@ final class Threads {
     /** Runs work later, which may block. */
     static Future<?> after(long nanos, Runnable work) { return TIMER.schedule(() -> POOL.execute(work), nanos, TimeUnit.NANOSECONDS); }
 
+    /** Not {@code get}, which on a thread of a {@code ForkJoinPool} can run other tasks meanwhile. */
+    static void await(CompletableFuture<?> event) throws InterruptedException {
+        if (event.isDone()) return;
+        var done = new CountDownLatch(1);
+        event.whenComplete((result, error) -> done.countDown());
+        done.await();
+    }
+
     /** Returns whether the event came in time. An interrupt does not end the wait. */
     static boolean await(CompletableFuture<?> event, Duration patience) {
         var done = new CountDownLatch(1);

@@ -1,7 +1,9 @@
 package dev.sidelock;
 
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import java.util.function.LongSupplier;
 
 /**
  * Ends a wait for the sidecar. If the timer is late, the process was frozen or busy, and the response may lie unread. The wait then
@@ -26,6 +28,22 @@ final class TimeLimit {
         var limit = new TimeLimit(System.nanoTime() + nanos, action);
         limit.plan(limit::onAlarm, nanos);
         return limit;
+    }
+
+    /** Completes with the event, or when no time is left. That time may grow. The caller may complete the result, too. */
+    static CompletableFuture<Void> until(CompletableFuture<?> event, LongSupplier nanosLeft) {
+        var wait = new CompletableFuture<Void>();
+        event.thenRun(() -> wait.complete(null));
+        if (!wait.isDone()) limit(wait, nanosLeft);
+        return wait;
+    }
+
+    private static void limit(CompletableFuture<Void> wait, LongSupplier nanosLeft) {
+        var limit = after(nanosLeft.getAsLong(), () -> {
+            if (nanosLeft.getAsLong() > 0) limit(wait, nanosLeft);
+            else wait.complete(null);
+        });
+        wait.thenRun(limit::cancel);
     }
 
     private synchronized void plan(Runnable step, long nanos) {

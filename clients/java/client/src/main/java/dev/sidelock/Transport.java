@@ -10,8 +10,7 @@ import java.nio.file.Files;
 import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 
@@ -22,8 +21,10 @@ final class Transport {
 
     private static final String UNIX = "unix:";
     private static final Pattern HTTP = Pattern.compile("http(?<tls>s)?://(?<host>[^/:@?#\\s]+|\\[[^]/]+])(?::(?<port>\\d{1,5}))?/?");
-    /** The connections in use are limited by the {@link WaitQueue}. */
+    /** The connections in use are limited by each {@link ConnectionLimit}. */
     private static final int IDLE_MAX = 64;
+    /** For the rest of a response that has begun. */
+    private static final Duration REST_MAX = Duration.ofSeconds(5);
 
     private final Endpoint endpoint;
     private final String url, host, authority;
@@ -33,6 +34,8 @@ final class Transport {
     private final IdleConnections idle = new IdleConnections(IDLE_MAX);
     /** No waiter can take this connection, so renewals need neither a new file nor room at the sidecar. */
     private final IdleConnections forRenewals = new IdleConnections(1);
+    /** Not connected, so it never expires. Keeps a file for renewals, in case the process has none left when one is due. */
+    private final AtomicReference<Connection> spare = new AtomicReference<>();
     /** Null if there is none, or its file was never read. */
     private volatile String apiToken;
     private volatile boolean hasAnswered;
@@ -43,6 +46,9 @@ final class Transport {
             if (error != null) throw error;
             return body;
         }
+
+        /** Whether the response is the sidecar's or a proxy's, and not just a failure of the connection. */
+        boolean isResponse() { return status > NO_ANSWER; }
     }
 
     Transport(Endpoint endpoint) {
@@ -69,7 +75,7 @@ final class Transport {
     /** A connection outside the pool, not yet connected. Close it in any case. */
     Connection open() {
         try {
-            return new Connection(address(), tls == null ? null : tls.newEngine());
+            return new Connection(this::address, url.startsWith(UNIX), tls == null ? null : tls.newEngine());
         } catch (IOException | IllegalArgumentException error) {
             throw unreachable(error);
         }
@@ -78,7 +84,26 @@ final class Transport {
     private Connection take(IdleConnections preferred) {
         var connection = preferred.take();
         if (connection == null) connection = idle.take();
-        return connection == null ? open() : connection;
+        try {
+            return connection == null ? open() : connection;
+        } catch (LockException noFile) {
+            connection = preferred == forRenewals ? spare.getAndSet(null) : null;
+            if (connection == null) throw noFile;
+            return connection;
+        }
+    }
+
+    /** Keeps a file for renewals until {@link #closeSpare}, if the process has one. */
+    void openSpare() {
+        try {
+            var fresh = spare.get() == null ? open() : null;
+            if (fresh != null && !spare.compareAndSet(null, fresh)) fresh.close();
+        } catch (LockException noFile) { /* the next round of renewals tries again */ }
+    }
+
+    void closeSpare() {
+        var unused = spare.getAndSet(null);
+        if (unused != null) unused.close();
     }
 
     void closeIdle() {
@@ -94,20 +119,22 @@ final class Transport {
     /** The first half of {@link #exchange}. Read the answer, or abort. */
     Exchange send(String method, String path, String headers, String body, long patienceNanos) {
         var head = method + " " + path + " HTTP/1.1\r\n" + commonHeaders("application/json") + headers;
-        return new Exchange(path.endsWith("/renew") ? forRenewals : idle, head, body, patienceNanos);
+        return new Exchange(path.startsWith("/v1/clients/") ? forRenewals : idle, head, body, patienceNanos);
     }
 
     /** A request whose answer is still to be read. */
     final class Exchange {
         private final IdleConnections pool;
         private final Connection connection;
-        private final Future<?> hangUp;
+        private volatile TimeLimit hangUp;
+        /** Whether the time limit has stopped, because the response has begun. */
+        private volatile boolean isPaused;
         private Exception sendFailure;
 
         private Exchange(IdleConnections pool, String head, String body, long patienceNanos) {
             this.pool = pool;
             connection = take(pool);
-            hangUp = Threads.TIMER.schedule(connection::close, patienceNanos, TimeUnit.NANOSECONDS);
+            hangUp = TimeLimit.after(patienceNanos, connection::close);
             try {
                 connection.send(head, body);
             } catch (IOException | RuntimeException error) { // an unknown host is a RuntimeException
@@ -115,10 +142,10 @@ final class Transport {
             }
         }
 
-        /** Completes when {@link #answer} need not wait any more. */
+        /** Completes when {@link #answer} need not wait any more. From then on, the response can lie unread for any time. */
         CompletableFuture<Void> whenAnswered() {
             try {
-                if (sendFailure == null) return connection.whenReadable();
+                if (sendFailure == null) return connection.whenReadable().thenRun(() -> isPaused = hangUp.cancel());
             } catch (UncheckedIOException noPoller) {
                 sendFailure = noPoller;
             }
@@ -127,6 +154,7 @@ final class Transport {
 
         Answer answer() throws InterruptedException {
             Answer answer = null;
+            if (isPaused) hangUp = TimeLimit.after(REST_MAX.toNanos(), connection::close);
             try {
                 if (sendFailure != null) return failed(sendFailure);
                 answer = readAnswer(connection, connection.status());
@@ -136,7 +164,7 @@ final class Transport {
             } finally {
                 // A full sidecar would refuse every further claim on a connection on which it has refused one.
                 boolean isUsable = answer != null && (answer.error() == null || !answer.error().isOverloaded());
-                boolean isKept = hangUp.cancel(false) && isUsable && connection.isReusable()
+                boolean isKept = hangUp.cancel() && isUsable && connection.isReusable()
                     && (pool.offer(connection) || idle.offer(connection));
                 if (!isKept) connection.close();
             }
@@ -149,7 +177,7 @@ final class Transport {
         }
 
         void abort() {
-            hangUp.cancel(false);
+            hangUp.cancel();
             connection.close();
         }
     }
@@ -166,10 +194,10 @@ final class Transport {
     }
 
     /**
-     * Returns as soon as a stream of Server-Sent Events begins. Closes the connection only if that takes too long. Each of the
-     * headers ends with CRLF.
+     * Returns true as soon as a stream of Server-Sent Events begins. If that takes too long, closes the connection and returns false.
+     * Each of the headers ends with CRLF.
      */
-    void openEvents(Connection connection, String path, String headers, Duration patience) throws InterruptedException {
+    boolean openEvents(Connection connection, String path, String headers, Duration patience) throws InterruptedException {
         var head = "GET " + path + " HTTP/1.1\r\n" + commonHeaders("text/event-stream") + headers;
         var hangUp = TimeLimit.after(patience.toNanos(), connection::close);
         try {
@@ -177,13 +205,11 @@ final class Transport {
             int status = connection.status();
             if (status >= 300) throw readAnswer(connection, status).error();
         } catch (IOException | RuntimeException error) {
-            hangUp.cancel();
+            boolean isInTime = hangUp.cancel();
             Threads.throwIfInterrupted();
-            throw unreachable(error);
+            if (isInTime) throw unreachable(error);
         }
-        if (hangUp.cancel()) return;
-        connection.close();
-        throw LockException.silent();
+        return hangUp.cancel();
     }
 
     /** Handles the data of each event that is an object, until a read fails. Returns that failure. */

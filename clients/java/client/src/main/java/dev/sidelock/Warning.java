@@ -10,7 +10,6 @@ enum Warning {
     SHORT_LEASE("a policy or the sidecar allows a shorter lease or hold than requested, so the lock can end while its work runs"),
     WORK_OUTLASTS_RELEASE("a release frees the lock while its work runs, because the work has not returned in time"),
     RELEASE_FAILED("the work has ended in time, but the release failed; the lock ends with its lease at the latest"),
-    TOO_MANY_WAITERS("calls queue in this process, because more waiters would reach its limit on open files"),
     STREAM_BROKEN("an event stream from the sidecar has broken, and is opened again when needed"),
     OUTAGE("waiting for an outage to end"),
     LOST("the lock was lost while its work runs");

@@ -1,10 +1,12 @@
 package dev.sidelock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.sidelock.testing.Deployment;
 import java.net.StandardSocketOptions;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.Callable;
@@ -16,6 +18,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.condition.EnabledOnOs;
 import org.junit.jupiter.api.condition.OS;
+import org.junit.jupiter.api.io.TempDir;
 
 /** The apps run in deployments of their own, because a process logs a broken stream only once a minute. */
 @Timeout(120)
@@ -28,6 +31,12 @@ class DeadConnectionTest {
                     + connection.option(ExtendedSocketOptions.TCP_KEEPINTERVAL) * connection.option(ExtendedSocketOptions.TCP_KEEPCOUNT) < 30);
             }
         }
+    }
+
+    @Test void a_refused_connection_is_not_taken_for_a_silent_one(@TempDir Path folder) {
+        var url = "unix:" + folder.resolve("missing");
+        var error = assertThrows(LockException.class, () -> new Client(url).lock(Request.of("refused")));
+        assertTrue(error.detail.contains(url), error.detail);
     }
 
     @Test void a_broken_stream_is_logged_but_not_an_idle_close() throws Exception { Deployment.run(Deployment.load(it -> true), Holding.class); }

@@ -1,0 +1,165 @@
+package dev.sidelock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.sidelock.testing.Cluster;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.UnaryOperator;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Calls whose response comes on the client's stream. Each test begins with another client that holds the lock. */
+@Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class OutcomeTest {
+    private static final String ACCEPTED = "HTTP/1.1 202", OUTCOME = "event: outcome", STREAM = "/events HTTP";
+    private static final Pattern CLAIM = Pattern.compile("PUT /v1/claims/(\\w+)");
+
+    private final Client other = new Client();
+    private final String name = "outcome/" + UUID.randomUUID();
+    private final Request request = Request.of(name).waitForever(), durable = request.durable().ttl(Duration.ofHours(1));
+    /** What has passed the relay in both directions, before any change. */
+    private final List<String> passed = new CopyOnWriteArrayList<>();
+    private volatile UnaryOperator<String> change = text -> text;
+    private Relay relay;
+    private Client client;
+    private Lock held;
+
+    @BeforeEach void hold() throws Exception {
+        UnaryOperator<String> pass = text -> {
+            passed.add(text);
+            return change.apply(text);
+        };
+        relay = new Relay(pass, pass);
+        client = relay.client();
+        held = other.lock(request);
+    }
+
+    @AfterEach void stopRelay() throws IOException { relay.close(); }
+
+    private long count(String part) { return passed.stream().filter(text -> text.contains(part)).count(); }
+
+    private void await(String part, int times) throws InterruptedException {
+        while (count(part) < times) Thread.sleep(5);
+    }
+
+    private List<String> claimIds() { return passed.stream().flatMap(text -> CLAIM.matcher(text).results()).map(it -> it.group(1)).toList(); }
+
+    /** Returns when the call has got its 202. */
+    private CompletableFuture<Long> beginWait(Request kind) throws InterruptedException {
+        int before = (int) count(ACCEPTED);
+        var token = client.withLockAsync(kind, lock -> CompletableFuture.completedFuture(lock.token()));
+        await(ACCEPTED, before + 1);
+        return token;
+    }
+
+    @Test void a_refusal_on_the_stream_names_the_holder() {
+        var error = assertThrows(LockException.class, () -> client.lock(request.waitFor(Duration.ofSeconds(1))));
+        assertEquals(List.of("wait-timeout", ProcessHandle.current().pid()), List.of(error.code, error.holder.pid()));
+        assertEquals(1, count(OUTCOME));
+    }
+
+    @Test void an_outcome_can_overtake_its_202() throws Exception {
+        change = text -> {
+            if (text.startsWith(ACCEPTED)) {
+                held.release();
+                while (client.keeper().stream().outcomes.arePending()) Thread.yield();
+            }
+            return text;
+        };
+        client.lock(request).release();
+        assertEquals(List.of(1L, 1L, 1L), List.of(count("PUT "), count(ACCEPTED), count(OUTCOME)));
+    }
+
+    @Test void a_renewal_cancels_the_waits_even_if_no_delete_arrives() throws Exception {
+        change = text -> text.startsWith("DELETE") ? null : text;
+        var waiters = List.of(beginWait(request), beginWait(durable));
+        Cluster.awaitQueue(other, name, 2);
+        waiters.forEach(waiter -> waiter.cancel(false));
+        Cluster.awaitQueue(other, name, 0);
+        await("?unused=true", 2);
+        assertTrue(count("\"abandon\"") > 0);
+    }
+
+    @Test void a_grant_that_crosses_a_cancellation_is_released() throws Exception {
+        var waiter = beginWait(durable);
+        change = text -> text.contains(OUTCOME) ? null : text;
+        held.release();
+        await(OUTCOME, 1);
+        waiter.cancel(false);
+        other.lock(request).release();
+    }
+
+    @Test void a_waiter_keeps_its_claim_and_its_place_when_the_stream_breaks() throws Exception {
+        // Without this header, the sidecar would take the end of the stream for the death of the process.
+        change = text -> text.replace("\r\nHost:", "\r\nVia: 1.1 relay\r\nHost:");
+        var first = beginWait(request);
+        Cluster.awaitQueue(other, name, 1);
+        var second = other.withLockAsync(request, lock -> CompletableFuture.completedFuture(lock.token()));
+        Cluster.awaitQueue(other, name, 2);
+        relay.cut();
+        await(ACCEPTED, 2);
+        held.release();
+        assertTrue(first.get() < second.get());
+        assertEquals(2, count(STREAM));
+        assertEquals(1, claimIds().stream().distinct().count());
+    }
+
+    @Test void an_outcome_that_the_reader_cannot_parse_is_asked_for_again() throws Exception {
+        var waiter = beginWait(request);
+        change = text -> text.contains(OUTCOME) ? text.replace("\"status\":", "\"status\"x").replace("\"body\":{", "\"body\":x") : text;
+        held.release();
+        assertTrue(waiter.get() > held.token());
+        assertTrue(count("PUT ") > 1);
+        assertEquals(1, count(STREAM));
+    }
+
+    @Test void a_retired_stream_stays_open_until_its_durable_waiter_has_the_lock() throws Exception {
+        var waiter = beginWait(durable);
+        var retired = client.keeper().stream();
+        client.keeper().retireStream(retired);
+        assertFalse(retired.isClosed());
+        held.release();
+        assertTrue(waiter.get() > held.token());
+        assertEquals(1, count(ACCEPTED));
+        while (!retired.isClosed()) Thread.sleep(10);
+    }
+
+    @Test void a_durable_claim_goes_on_without_the_stream_at_a_sidecar_that_lacks_it() throws Exception {
+        change = text -> text.replaceFirst("^(PUT \\S+client=)\\w+", "$1unknown");
+        var waiter = client.lockAsync(durable);
+        Cluster.awaitQueue(other, name, 1);
+        held.release();
+        waiter.get().release();
+        assertEquals(List.of(1L, 1L, 1L, 2L), List.of(count(STREAM), count("HTTP/1.1 404"), count("stream-outcome="), count("PUT ")));
+    }
+
+    @Test void at_an_older_sidecar_each_wait_blocks_outside_the_limit() throws Exception {
+        change = text -> text.replace(", stream-outcomes", "");
+        var waiters = Stream.generate(() -> client.withLockAsync(request, CompletableFuture::completedFuture)).limit(260).toList();
+        Cluster.awaitQueue(other, name, waiters.size());
+        client.lock(Request.of(name + "/free")).release();
+        held.release();
+        for (var waiter : waiters) waiter.get();
+        assertEquals(0, count("stream-outcome="));
+    }
+
+    @Test void a_time_limit_that_has_passed_in_a_frozen_process_leaves_time_to_read() throws Exception {
+        var expired = new CompletableFuture<Void>();
+        var limit = TimeLimit.after(Duration.ofMinutes(-1).toNanos(), () -> expired.complete(null));
+        Threads.TIMER.submit(() -> {}).get(); // runs after the limit's alarm
+        assertTrue(limit.cancel());
+        assertFalse(expired.isDone());
+    }
+}

@@ -4,8 +4,10 @@ import { Client, LockError, LockLost } from "sidelock";
 
 const election = new Client().election("leader/scheduler");
 for (;;) {
+  let hasLed = false;
   try {
     await election.lead(process.argv[2], {}, async (held) => {
+      hasLed = true;
       console.log("leading with token", held.token);
       // One step per second. Send held.token with every write, and pass held.signal to every call.
       for (;;) await sleep(1000, undefined, { signal: held.signal });
@@ -16,8 +18,9 @@ for (;;) {
       console.log("stopped:", error.reason);
     } else if (error instanceof LockError && error.code === "campaign-withdrawn") {
       break;
-    } else if (error instanceof LockError && error.retryable) {
-      await sleep(error.retryAfterMs ?? 1000); // there is no sidecar or no quorum
+    } else if (error instanceof LockError && (error.retryable || hasLed)) {
+      console.log("failed:", error.message); // an outage, or a step was refused another lock
+      await sleep(error.retryAfterMs ?? 1000);
     } else {
       throw error;
     }

@@ -35,3 +35,8 @@ static_resources:
         endpoints:
           - lb_endpoints:
               - endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 5625}}}
+          # standby: - priority: 1
+          # standby:   lb_endpoints:
+          # standby:     - endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 5635}}}
+      # standby: health_checks:
+      # standby:   - {tcp_health_check: {}, interval: 0.5s, no_traffic_interval: 0.5s, timeout: 1s, unhealthy_threshold: 2, healthy_threshold: 2}

@@ -9,7 +9,7 @@ from pathlib import Path
 import pages
 from copies import Copy, Wrong, living, same, starting
 from proxies import PROXIES, Proxy, envoy, haproxy, write_certificates
-from pykit import WAIT_SECONDS, DevServer, clean_environment, expect, lock_path, wait_for
+from pykit import WAIT_SECONDS, Cluster, DevServer, clean_environment, expect, lock_path, wait_for
 from pykit.production import Credentials, ProductionCluster
 
 JOBS = 5  # HAProxy resets most of its connections to the sidecar, but not all
@@ -119,6 +119,22 @@ def recipe_keeps_its_lock(start_sidecar, configure, binary, directory):
             same(f"holders of {lock} afterwards", site.holders(lock), [])
 
 
+def standby_continues_a_durable_claim(configure, binary, directory):
+    with Site(directory) as site:
+        cluster = site.enter_context(Cluster(binary, f"{directory}/cluster", size=1, sidecars=2))
+        with starting(cluster):
+            cluster.start()
+        cluster.nodes[1].wait_for_table_version()
+        first, standby = cluster.sidecars
+        proxy = site.enter_context(Proxy(configure, write_certificates(binary, f"{directory}/proxy"), first.http, standby.http))
+        wait_for("the first sidecar", lambda: proxy.status_of("GET", "/v1/mode") == 200)
+        token = expect(201, proxy.call("PUT", "/v1/claims/job", {"lock": "a/b", "durable": True, "ttl_ms": 600_000}))["token"]
+        first.kill()
+        wait_for("the standby", lambda: proxy.status_of("GET", "/v1/mode") == 200)
+        wait_for("the renewal", lambda: proxy.status_of("POST", "/v1/claims/job/renew", {}) == 200)
+        same("the holder's token", expect(200, proxy.call("GET", lock_path("a/b")))["holders"][0]["token"], token)
+
+
 def safe_deadline(site):
     sent = time.monotonic()
     claim = expect(200, site.proxy.call("GET", "/v1/claims/bound", headers=site.authorization))
@@ -160,5 +176,6 @@ CHECKS = {
     "the recipe behind haproxy, with sidelock dev": functools.partial(recipe_keeps_its_lock, dev_server, haproxy),
     **{f"the recipe behind {it.__name__}": functools.partial(recipe_keeps_its_lock, shared_sidecar, it) for it in PROXIES},
     **{f"{it.__name__} stops under a bound stream": functools.partial(cut_stream_keeps_its_lock, stop_proxy, it) for it in PROXIES},
+    **{f"a standby behind {it.__name__}": functools.partial(standby_continues_a_durable_claim, it) for it in PROXIES},
     **{f"the routes of {it.__name__}": functools.partial(only_routes_of_packages_pass, it) for it in PROXIES},
 }

@@ -8,39 +8,48 @@ export class Gate {
   readonly #limit: () => number;
   readonly #queue = new Set<() => void>();
   #inside = 0;
+  #answeredAt = 0;
 
   constructor(url: string, limit: () => number) {
     this.#url = url;
     this.#limit = limit;
   }
 
-  /** Calls `send` in its turn, with the rest of the timeout. Without a queue, that happens before this returns. */
+  /**
+   * Calls `send` in its turn, with the rest of the timeout. Only a silent sidecar uses that time up, not a long queue. Without a
+   * queue, `send` begins before this returns.
+   */
   async pass<T>(bounds: Bounds, send: (timeoutMs: number) => Promise<T>): Promise<T> {
     let { timeoutMs } = bounds;
-    if (!this.#queue.size && this.#inside < this.#limit()) {
-      this.#inside += 1;
-    } else {
-      const until = monotonic() + timeoutMs;
-      await this.#turn(bounds);
-      timeoutMs = Math.max(Math.round(until - monotonic()), Math.min(timeoutMs, GRACE_MS));
-    }
+    if (!this.#queue.size && this.#inside < this.#limit()) this.#inside += 1;
+    else timeoutMs = await this.#turn(bounds);
     try {
-      return await send(timeoutMs);
+      const result = await send(timeoutMs);
+      this.#answeredAt = monotonic();
+      return result;
     } finally {
       this.#inside -= 1;
       this.#advance();
     }
   }
 
-  #turn(bounds: Bounds): Promise<void> {
+  /** Resolves with the rest of the timeout. */
+  #turn({ timeoutMs, signal }: Bounds): Promise<number> {
+    const entered = monotonic();
+    const leftMs = () => Math.round(Math.max(entered, this.#answeredAt) + timeoutMs - monotonic());
     return new Promise((resolve, reject) => {
-      const stopWatching = watch(this.#url, bounds, (reason) => {
-        this.#queue.delete(admit);
-        reject(reason);
-      });
+      const fail = (reason: unknown): void => {
+        if (!signal?.aborted && leftMs() > 0) {
+          stopWatching = watch(this.#url, { timeoutMs: leftMs(), signal }, fail);
+        } else {
+          this.#queue.delete(admit);
+          reject(reason);
+        }
+      };
+      let stopWatching = watch(this.#url, { timeoutMs, signal }, fail);
       const admit = () => {
         stopWatching();
-        resolve();
+        resolve(Math.max(leftMs(), GRACE_MS));
       };
       this.#queue.add(admit);
     });

@@ -123,8 +123,8 @@ export class Sidecar {
     return (this.#gates[kind] ??= new Gate(this.url, () => Math.min(fileLimit() / 4, CONNECTIONS_MAX[kind])));
   }
 
-  async delete(kind: Burst, path: string, headers?: Headers, timeoutMs = ANSWER_MAX_MS): Promise<void> {
-    await this.gate(kind).pass({ timeoutMs }, (leftMs) => this.request("DELETE", path, { headers, timeoutMs: leftMs }));
+  async delete(kind: Burst, path: string, headers?: Headers): Promise<void> {
+    await this.gate(kind).pass({ timeoutMs: ANSWER_MAX_MS }, (timeoutMs) => this.request("DELETE", path, { headers, timeoutMs }));
   }
 
   /** Repeats the request for some seconds: the sidecar may be restarting. */
@@ -237,26 +237,30 @@ function headerLines(headers: Headers | undefined): string {
   return lines;
 }
 
-/** Why `eventsOf` has ended. Only the socket has the code of a reset, or of a keep-alive that got no reply. */
+/** Why a stream has ended. Only the socket has the code of a reset, or of a keep-alive that got no reply. */
 export const breakCause = (stream: http.IncomingMessage): string => stream.socket?.errored?.message ?? "the connection was closed";
+
+/** Returns a function that takes the next part of a stream, and returns the data of the events that this part completes. */
+export function eventParser<T>(): (part: string) => Partial<T>[] {
+  let rest = "";
+  return (part) => {
+    const lines = (rest + part).split("\n");
+    rest = lines.pop() ?? "";
+    return lines.filter((line) => line.startsWith("data:")).map((line) => parseEvent<T>(line.slice(5)));
+  };
+}
 
 /** The data of each event until the connection ends. */
 export async function* eventsOf<T>(answer: http.IncomingMessage): AsyncGenerator<Partial<T>> {
-  let rest = "";
+  const parse = eventParser<T>();
   try {
-    for await (const part of answer) {
-      const lines = (rest + part).split("\n");
-      rest = lines.pop() ?? "";
-      for (const line of lines) {
-        if (line.startsWith("data:")) yield parseEvent<T>(line.slice(5));
-      }
-    }
+    for await (const part of answer) yield* parse(part);
   } catch {
     // The connection broke.
   }
 }
 
-/** Empty unless the data is JSON. An exception would close the stream, and so free its locks. */
+/** Empty unless the data is JSON. An exception would drop the events beside this one. */
 function parseEvent<T>(data: string): Partial<T> {
   try {
     return JSON.parse(data) ?? {};

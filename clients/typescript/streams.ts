@@ -2,7 +2,7 @@
 import type { IncomingMessage } from "node:http";
 import { type ClaimAnswer, endReason, newId } from "./claim.js";
 import { LockError, LockLost } from "./errors.js";
-import { breakCause, eventsOf, type Sidecar } from "./sidecar.js";
+import { breakCause, eventParser, type Sidecar } from "./sidecar.js";
 
 /** The response to a request that has got 202. */
 export interface Outcome {
@@ -79,20 +79,21 @@ export class Streams {
     stream.socket?.unref(); // the timers of held locks and of waits keep the process alive
     this.#sidecar.stayWith(stream);
     this.#listener.opened(id, String(stream.headers["preference-applied"]).includes("stream-outcomes"));
-    void this.#follow(id, stream);
+    this.#follow(id, stream);
     return id;
   }
 
-  async #follow(id: string, stream: IncomingMessage): Promise<void> {
-    try {
-      for await (const event of eventsOf<ClaimAnswer & Outcome>(stream)) {
+  /** Not with `eventsOf`: each outcome is on the path of a hand-over, and an iterator closes its stream after an exception. */
+  #follow(id: string, stream: IncomingMessage): void {
+    const parse = eventParser<ClaimAnswer & Outcome>();
+    stream.on("close", () => this.#open.has(id) && this.#broke(id, breakCause(stream)));
+    stream.on("data", (part: string) => {
+      for (const event of parse(part)) {
         const reason = endReason(event);
         if (event.claim_id && reason) this.#listener.ended(event.claim_id, reason);
         else if (event.request_id && event.status) this.#listener.outcome(id, event as Outcome);
       }
-    } finally {
-      if (this.#open.has(id)) this.#broke(id, breakCause(stream));
-    }
+    });
   }
 
   #broke(id: string, cause: string): void {

@@ -174,6 +174,17 @@ test("a durable claim is repeated without the stream at a sidecar that does not 
   assert.equal(seen.streams.length, 1);
 });
 
+test("a request outlasts its timeout in the queue only while the sidecar responds", async () => {
+  // The package does not export its gate.
+  const { Gate } = await import(new URL("gate.js", import.meta.resolve("sidelock")).href);
+  const [gate, order] = [new Gate("url", () => 1), [] as number[]];
+  const numbers = Array.from({ length: 30 }, (_, number) => number);
+  await Promise.all(numbers.map((number) => gate.pass({ timeoutMs: 1000 }, () => sleep(50, order.push(number)))));
+  assert.deepEqual(order, numbers);
+  void gate.pass({ timeoutMs: 1000 }, () => new Promise(() => {}));
+  await assert.rejects(gate.pass({ timeoutMs: 10 }, assert.fail), { code: "sidecar-unreachable", retryable: true });
+});
+
 test("the 429 of a proxy is an outage", async (t) => {
   const bodies = ["<html>", "<html>", '{"code":"rate_limited"}'];
   const { client } = await startProxy(t, { request: ({ method }, response) => method === "PUT" && bodies.length && response.writeHead(429).end(bodies.shift()) });

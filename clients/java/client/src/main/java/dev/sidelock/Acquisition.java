@@ -190,6 +190,8 @@ final class Acquisition {
 
     /** Ends an attempt. Returns null if another one is to follow, after {@link #pause}. */
     Lock receive() throws InterruptedException {
+        // A broken stream does not show that the sidecar hangs. It also breaks if a frozen process leaves its buffers full.
+        boolean hasStreamBroken = answer.status() == 202 && outcome != null && outcome.isDone() && outcome.join() == null;
         if (outcome != null) takeOutcome();
         // A proxy that reports an error may have passed the request on.
         boolean isInDoubt = answer.status() == Transport.NO_ANSWER || answer.status() >= 500 && answer.error().isUnreachable();
@@ -200,7 +202,7 @@ final class Acquisition {
         try {
             return claim.start(refresh(Claim.of(answer.orThrow(), sent)), stream, owner);
         } catch (LockException error) {
-            if (nanosLeft() <= 0 && (isLongWait() || !answer.isResponse())) throw timeout();
+            if (nanosLeft() <= 0 && (isLongWait() || !answer.isResponse() && !hasStreamBroken)) throw timeout();
             pause = prepareRepeat(answer.status(), error).orElseThrow(() -> error.isLoss() ? LockException.beforeGrant(error) : error);
             return null;
         }

@@ -28,7 +28,7 @@ use sidelock_views::problem::{Problem, ProblemCode};
 const WATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// A binding, and the task that waits for the end of its claim.
-const BINDING_BYTES: usize = 3 * 1024;
+const BINDING_BYTES: usize = 2_560;
 
 /// The clients with an open stream, by id. The limit of connections bounds their number.
 #[derive(Clone, Default)]
@@ -212,11 +212,11 @@ impl StreamClient {
             && let Some(view) = end
         {
             let event = json_event(view.state.as_str(), &ClaimBody::from(&*view));
-            drop(view);
             let sent = self
                 .events
                 .send_timeout(event, limits::CLIENT_EVENT_TIMEOUT);
-            sent.await.ok();
+            // Boxed, so that the task is small while the claim holds.
+            Box::pin(sent).await.ok();
         }
     }
 

@@ -2,6 +2,7 @@
 //! itself runs as if it blocked. The rules are in `docs/internals/client-protocol.md`.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::client_streams::StreamClient;
 use crate::context::AppState;
@@ -27,8 +28,8 @@ use sidelock_sidecar::service::Unavailable;
 use sidelock_table::id::ClaimId;
 use sidelock_views::problem::Problem;
 
-/// The task of a wait, with the futures of the request or with its outcome. `lockbench footprint` checks the sum.
-const WAIT_BYTES: usize = 4 * 1024;
+/// The task of a wait, with the futures of the request or with its outcome.
+const WAIT_BYTES: usize = 5 * 1024;
 
 const ROUTE: &str = "/v1/claims/{claim_id}";
 
@@ -37,26 +38,41 @@ const ROUTE: &str = "/v1/claims/{claim_id}";
 pub(crate) struct PendingOutcomes {
     /// Requests that still have their connection.
     connected: AtomicUsize,
-    /// The others. Each request for a claim has a receiver, and stops when the sender is dropped.
-    waits: Mutex<HashMap<ClaimId, watch::Sender<()>>>,
+    /// The others, by their claim.
+    waits: Mutex<HashMap<ClaimId, ClaimWaits>>,
+}
+
+/// A client can repeat a request whose 202 it has not got.
+#[derive(Default)]
+struct ClaimWaits {
+    count: usize,
+    cancelled: CancellationToken,
 }
 
 impl PendingOutcomes {
     /// Ends the requests for this claim without an outcome.
     pub(crate) fn cancel(&self, id: &ClaimId) {
-        self.waits.lock().remove(id);
+        if let Some(waits) = self.waits.lock().get(id) {
+            waits.cancelled.cancel();
+        }
     }
 
-    fn register(&self, id: &ClaimId) -> watch::Receiver<()> {
-        let mut waits = self.waits.lock();
-        waits.entry(id.clone()).or_default().subscribe()
+    fn register(&self, id: &ClaimId) -> CancellationToken {
+        let mut all = self.waits.lock();
+        let waits = all.entry(id.clone()).or_default();
+        if waits.cancelled.is_cancelled() {
+            waits.cancelled = CancellationToken::new();
+        }
+        waits.count += 1;
+        waits.cancelled.clone()
     }
 
-    fn unregister(&self, id: &ClaimId, cancelled: watch::Receiver<()>) {
-        let mut waits = self.waits.lock();
-        drop(cancelled);
-        if waits.get(id).is_some_and(watch::Sender::is_closed) {
-            waits.remove(id);
+    fn unregister(&self, id: &ClaimId) {
+        if let Entry::Occupied(mut waits) = self.waits.lock().entry(id.clone()) {
+            waits.get_mut().count -= 1;
+            if waits.get().count == 0 {
+                waits.remove();
+            }
         }
     }
 }
@@ -119,23 +135,24 @@ impl OutcomeRequest {
     async fn send_outcome(
         self,
         mut decision: BoxFuture<'static, Decision>,
-        mut cancelled: watch::Receiver<()>,
+        cancelled: CancellationToken,
         _memory: Reservation,
     ) {
         let decided = tokio::select! {
             biased;
-            _ = cancelled.changed() => None,
+            () = cancelled.cancelled() => None,
             () = self.client.stream_ended() => None,
             decided = AssertUnwindSafe(&mut decision).catch_unwind() => Some(decided),
         };
         let event = decided.map(|it| self.record(it.unwrap_or_else(|_| Err(panic_problem()))));
         // A durable claim may be repeated at another sidecar, which a late cancellation here would undo.
         if event.is_none() && !self.is_durable && self.client.has_broken_stream() {
-            let left = tokio::time::timeout(limits::CLIENT_RECONNECT_TIMEOUT, cancelled.changed());
+            let left =
+                tokio::time::timeout(limits::CLIENT_RECONNECT_TIMEOUT, cancelled.cancelled());
             left.await.ok();
         }
         drop(decision);
-        self.client.outcomes().unregister(&self.claim_id, cancelled);
+        self.client.outcomes().unregister(&self.claim_id);
         if let Some(event) = event {
             self.client.send(event).await;
         }

@@ -839,11 +839,14 @@ impl<T: CallerResult> PendingCall<'_, T> {
     /// manager that is due by then comes first.
     async fn response_within(mut self, bound: Duration) -> Option<CallerResponse> {
         let (driver, receiver) = (self.driver, self.response.as_mut()?);
-        let mut answer = timeout(bound, &mut *receiver).await;
-        if answer.is_err() {
-            let extension = driver.step(|manager, _| manager.session().timeout_extension());
-            answer = timeout(extension, &mut *receiver).await;
-        }
+        let extension = || driver.step(|manager, _| manager.session().timeout_extension());
+        // No response is kept across an await, so that the future, of which each bound claim has one, stays small.
+        let answer = 'answer: {
+            if let Ok(answer) = timeout(bound, &mut *receiver).await {
+                break 'answer Ok(answer);
+            }
+            timeout(extension(), &mut *receiver).await
+        };
         let answer = match answer {
             Ok(answer) => answer.ok(),
             Err(_elapsed) => {

@@ -91,7 +91,8 @@ impl Driver {
             if left.is_zero() {
                 return false;
             }
-            timeout(left, writer.wait_for(barrier)).await.ok();
+            // Boxed, because each claim that waits or is bound would otherwise keep room for this rare wait.
+            Box::pin(timeout(left, writer.wait_for(barrier))).await.ok();
         }
         true
     }

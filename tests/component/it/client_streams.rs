@@ -9,14 +9,14 @@ use crate::support::{Cluster, Served, request};
 
 const DAY_MS: u64 = 86_400_000;
 
-async fn open(served: &Served, client: &str) -> Stream {
+pub async fn open(served: &Served, client: &str) -> Stream {
     let path = format!("/v1/clients/{client}/events");
     let mut stream = Stream::open(served, "GET", &path, EVENTS, "").await;
     assert_eq!(stream.data_with("client_id").await["client_id"], client);
     stream
 }
 
-async fn renew(served: &Served, body: Value) -> Value {
+pub async fn renew(served: &Served, body: Value) -> Value {
     let answer = served
         .send("POST", "/v1/clients/k/renew", &body.to_string())
         .await;

@@ -19,4 +19,5 @@ mod redis_answers;
 mod redis_libraries;
 mod redis_pipelines;
 use sidelock_testkit::sidecar::refuser;
+mod stream_outcomes;
 mod support;

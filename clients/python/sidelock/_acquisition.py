@@ -104,7 +104,7 @@ class Acquisition:
             async with self._link.pool.turns.take("claim", self._io, self._timeout()) as left:
                 stream = await self._link.keeper.streams.current(self._io)
                 self.claim.client_id, query = stream.client_id, f"?client={stream.client_id}"
-                if stream.sends_outcomes:
+                if stream.sends_outcomes and not self._body.get("queue"):
                     outcome = Outcome(stream.outcomes)
                     self._may_wait_on_stream = True
                     answer = await self._put(query, min(left, ACCEPT_MAX), f"stream-outcome={outcome.request_id}")

@@ -79,6 +79,10 @@ def test_request_blocks_at_an_older_sidecar(client, url, name):
     assert claim_ids(relay) and not any("stream-outcome=" in head for head in relay.heads)
 
 
+def test_field_queue_is_still_accepted(client, name):
+    client.lock(name, queue=True).acquire().release()
+
+
 def test_sidecar_without_streams_is_refused(url, name):
     with Relay(url) as relay, pytest.raises(LockError, match="older than 0.2.0") as refused:
         relay.intercept = lambda head: head.startswith("GET /v1/clients/") and NOT_FOUND

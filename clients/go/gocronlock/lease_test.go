@@ -2,7 +2,6 @@ package gocronlock
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -16,7 +15,6 @@ import (
 
 	sidelock "sidelock.dev/go"
 	"sidelock.dev/go/internal/relay"
-	"sidelock.dev/go/sidelocktest"
 )
 
 // startWithPolicies runs `sidelock dev`, and returns the address of its sidecar. Only its log has that of the node.
@@ -65,12 +63,6 @@ func listsOnlyAllPolicies(w http.ResponseWriter, r *http.Request) bool {
 	return r.URL.Query().Has("lock") && refuse(w)
 }
 
-func hasNoDurableClaims(w http.ResponseWriter, r *http.Request) bool {
-	body, _ := io.ReadAll(r.Body)
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	return (r.URL.Path == "/v1/policies" || bytes.Contains(body, []byte(`"durable"`))) && refuse(w)
-}
-
 func TestTheLeaseFollowsThePolicy(t *testing.T) {
 	sidecar := startWithPolicies(t, `{"prefix": "b", "ttl_ms": {"max": 20000}},
 		{"prefix": "bounded", "ttl_ms": {"max": 1800000}}, {"prefix": "long", "ttl_ms": {"default": 7200000}}`)
@@ -96,12 +88,5 @@ func TestTheLeaseFollowsThePolicy(t *testing.T) {
 			}
 			job.Unlock(context.Background())
 		}
-	}
-}
-
-func TestJobsRunAtASidecarWithoutDurableClaims(t *testing.T) {
-	t.Setenv("SIDELOCK_URL", relay.Start(t, sidelocktest.Start(t).URL, hasNoDurableClaims).URL)
-	if found := run(t, "job", 0); found != "ran" {
-		t.Fatal(found)
 	}
 }

@@ -82,6 +82,8 @@ func TestAWaitGoesOnIfItsContextOutlastsItsDeadline(t *testing.T) {
 	server := sidelocktest.Start(t)
 	holder := server.Hold(t, sidelock.Request{Lock: "a"})
 	client, waits := reportingWaits(t, server, hour.Milliseconds())
+	must(0, client.WithLock(background, sidelock.Request{Lock: "b"}, noWork)) // connects: Go 1.22 cannot dial after a deadline
+	<-waits
 	result := lockAndRelease(detached{within(t, 0)}, client, sidelock.Request{Lock: "a", Wait: sidelock.Forever})
 	if first, second := <-waits, <-waits; first.Ms != 1 || !second.Forever {
 		t.Error(first, second)

@@ -39,6 +39,8 @@ final class Transport {
     /** Null if there is none, or its file was never read. */
     private volatile String apiToken;
     private volatile boolean hasAnswered;
+    /** Changes with each {@link #closeIdle}. */
+    private volatile Object generation = new Object();
 
     /** Has either a body or an error. */
     record Answer(int status, Map<String, Object> body, LockException error) {
@@ -106,7 +108,9 @@ final class Transport {
         if (unused != null) unused.close();
     }
 
+    /** A connection in use is closed after its response, because it may lead to a sidecar that the address has left. */
     void closeIdle() {
+        generation = new Object();
         idle.closeAll();
         forRenewals.closeAll();
     }
@@ -124,6 +128,7 @@ final class Transport {
 
     /** A request whose answer is still to be read. */
     final class Exchange {
+        private final Object beganIn = generation;
         private final IdleConnections pool;
         private final Connection connection;
         private volatile TimeLimit hangUp;
@@ -164,7 +169,7 @@ final class Transport {
             } finally {
                 // A full sidecar would refuse every further claim on a connection on which it has refused one.
                 boolean isUsable = answer != null && (answer.error() == null || !answer.error().isOverloaded());
-                boolean isKept = hangUp.cancel() && isUsable && connection.isReusable()
+                boolean isKept = hangUp.cancel() && isUsable && connection.isReusable() && beganIn == generation
                     && (pool.offer(connection) || idle.offer(connection));
                 if (!isKept) connection.close();
             }

@@ -136,6 +136,16 @@ class OutcomeTest {
         while (!retired.isClosed()) Thread.sleep(10);
     }
 
+    @Test void a_connection_that_was_in_use_when_the_address_moved_is_not_used_again() throws Exception {
+        change = text -> {
+            if (text.startsWith("PUT")) client.keeper().retireStream(client.keeper().stream());
+            return text;
+        };
+        assertTrue(client.tryLock(Request.of(name)).isEmpty());
+        client.read(name);
+        assertTrue(relay.firstRequests.stream().anyMatch(text -> text.startsWith("GET /v1/locks/")), relay.firstRequests.toString());
+    }
+
     @Test void a_durable_claim_goes_on_without_the_stream_at_a_sidecar_that_lacks_it() throws Exception {
         change = text -> text.replaceFirst("^(PUT \\S+client=)\\w+", "$1unknown");
         var waiter = client.lockAsync(durable);

@@ -10,12 +10,15 @@ import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.UnaryOperator;
 import javax.net.ServerSocketFactory;
 import javax.net.ssl.SSLServerSocket;
 
 /** A proxy in front of the sidecar in SIDELOCK_URL, which can change what passes. */
 final class Relay implements AutoCloseable {
+    /** Of each connection. */
+    final List<String> firstRequests = new CopyOnWriteArrayList<>();
     private final ServerSocket listener;
     private final List<Socket> sockets = new CopyOnWriteArrayList<>();
 
@@ -30,7 +33,11 @@ final class Relay implements AutoCloseable {
             while (true) {
                 Socket app = listener.accept(), server = new Socket(sidecar.getHost(), sidecar.getPort());
                 sockets.addAll(List.of(app, server));
-                Threads.POOL.submit(() -> copy(app, server, requests));
+                var isNew = new AtomicBoolean(true);
+                Threads.POOL.submit(() -> copy(app, server, text -> {
+                    if (isNew.getAndSet(false)) firstRequests.add(text);
+                    return requests.apply(text);
+                }));
                 Threads.POOL.submit(() -> copy(server, app, answers));
             }
         });

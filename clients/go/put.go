@@ -3,6 +3,7 @@ package sidelock
 import (
 	"context"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -44,8 +45,12 @@ func (a *acquisition) sendOnStream(ctx context.Context, granted *claimState) (st
 	id, arrival := s.pending.expect()
 	defer s.pending.forget(id)
 	accepting, limit := withTimeout(ctx, acceptMax, context.DeadlineExceeded)
-	status, err = a.put(accepting, pool.sidecar, query, "stream-outcome="+id, granted)
+	preferences := "stream-outcome=" + id + ", claim-connections=" + strconv.Itoa(cap(pool.claims.turns))
+	status, err = a.put(accepting, pool.sidecar, query, preferences, granted)
 	limit.stop()
+	if !a.keeper.isCurrent(s) {
+		pool.sidecar.transport.CloseIdleConnections() // this one has just become idle, and may lead to the old sidecar
+	}
 	pool.claims.leave(err)
 	if status != http.StatusAccepted {
 		return status, err

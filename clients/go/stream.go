@@ -133,6 +133,12 @@ func (k *keeper) disconnect(s *stream) {
 	}
 }
 
+func (k *keeper) isCurrent(s *stream) bool {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	return k.stream == s
+}
+
 // replaceStream plans the round that binds the claims to a new stream. The caller holds the mutex.
 func (k *keeper) replaceStream() {
 	k.forgetStream()

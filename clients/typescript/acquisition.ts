@@ -147,7 +147,8 @@ export class Acquisition {
     claim.clientId = stream?.clientId;
     this.#keeper.expect(claim, Number(this.#fields.ttl_ms));
     this.#shortenWait();
-    const prefer = (requestId ? [...this.#preferences, `stream-outcome=${requestId}`] : this.#preferences).join(", ");
+    const onStream = requestId ? [`stream-outcome=${requestId}`, `claim-connections=${this.#keeper.sidecar.gate("claim").limit}`] : [];
+    const prefer = [...this.#preferences, ...onStream].join(", ");
     const call = { body: this.#body(), headers: prefer ? { ...this.#headers, prefer } : this.#headers, timeoutMs, signal: this.#signal };
     this.#mayExist = this.#wasSent = true;
     this.#asked = monotonic();

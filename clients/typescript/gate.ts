@@ -15,6 +15,10 @@ export class Gate {
     this.#limit = limit;
   }
 
+  get limit(): number {
+    return Math.ceil(this.#limit());
+  }
+
   /**
    * Calls `send` in its turn, with the rest of the timeout. Only a silent sidecar uses that time up, not a long queue. Without a
    * queue, `send` begins before this returns.

@@ -106,6 +106,8 @@ export class Pool {
   address: NetConnectOpts;
   readonly #tls: TlsConnector | undefined;
   readonly #idle: Connection[] = [];
+  /** Those that were opened since `closeIdle`. Earlier ones may lead to another sidecar. */
+  #current = new WeakSet<Connection>();
   #wasUsed = false;
   #isReserved = false;
   #timer: NodeJS.Timeout | undefined;
@@ -118,11 +120,13 @@ export class Pool {
   /** The connection that was used last, or a new one. */
   take(): Connection {
     for (let kept; (kept = this.#idle.pop()); ) if (kept.isOpen) return kept;
-    return new Connection(this.address, this.#tls);
+    const connection = new Connection(this.address, this.#tls);
+    this.#current.add(connection);
+    return connection;
   }
 
   giveBack(connection: Connection): void {
-    if (connection.isOpen && this.#idle.length < IDLE_MAX) this.#idle.push(connection);
+    if (connection.isOpen && this.#current.has(connection) && this.#idle.length < IDLE_MAX) this.#idle.push(connection);
     else connection.close();
     this.#wasUsed = true;
     this.#timer ??= setTimeout(() => this.#closeIfUnused(), UNUSED_MS).unref();
@@ -134,7 +138,9 @@ export class Pool {
     this.giveBack(this.take());
   }
 
+  /** Also closes the connections that are in use, after their responses. */
   closeIdle(): void {
+    this.#current = new WeakSet();
     clearTimeout(this.#timer);
     this.#timer = undefined;
     for (const connection of this.#idle.splice(0)) connection.close();

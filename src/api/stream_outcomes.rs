@@ -91,6 +91,8 @@ pub(crate) struct OutcomeRequest {
     pub(crate) state: Arc<AppState>,
     pub(crate) client: Arc<StreamClient>,
     pub(crate) request_id: ClaimId,
+    /// The client's limit on connections for claims. Half of them stay free, so that no claim waits for one behind waiters.
+    pub(crate) connections: usize,
     pub(crate) claim_id: ClaimId,
     pub(crate) is_durable: bool,
     pub(crate) trace: RequestTrace,
@@ -124,7 +126,7 @@ impl OutcomeRequest {
         let connected = &self.client.outcomes().connected;
         let others = connected.fetch_add(1, Ordering::Relaxed);
         let _counted = Connected(connected);
-        if others >= limits::CLIENT_CONNECTED_WAITS_MAX {
+        if others >= limits::CLIENT_CONNECTED_WAITS_MAX.min(self.connections / 2) {
             return decision.now_or_never();
         }
         let decided = tokio::time::timeout(limits::CLIENT_CONNECTED_WAIT, decision);

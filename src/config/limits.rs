@@ -103,10 +103,10 @@ pub const CLIENT_RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that a waiting client has to repeat its request after its stream broke. The waiter of an app that has died behind a
 /// proxy can block its lock for as long.
 pub const CLIENT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a claim with `Prefer: stream-outcome` keeps its connection. A direct response costs the client less than an event.
+/// Time after which a waiting claim of a client package gives its connection back. A direct response costs the client less than an event.
 pub const CLIENT_CONNECTED_WAIT: Duration = Duration::from_millis(100);
-/// Claims of one client that keep their connections at the same time. A package with 256 files has 64 connections for claims.
-pub const CLIENT_CONNECTED_WAITS_MAX: usize = 32;
+/// Waiting claims of one client that keep their connections for that time. At most half of its `claim-connections` do.
+pub const CLIENT_CONNECTED_WAITS_MAX: usize = 128;
 /// Permits and limit of a semaphore.
 pub const PERMITS_MAX: u64 = 1_000_000;
 /// Entries in the metadata of a claim. Every node keeps them in memory.

@@ -14,6 +14,7 @@ from ._link import Link
 from ._options import with_option_names
 from ._outage import FINAL_CODES, Outage, is_outage
 from ._outcomes import Outcome
+from ._turns import connections_max
 
 WAIT_MS_MAX = 3_600_000  # of one request; the client times a longer wait itself
 
@@ -107,7 +108,8 @@ class Acquisition:
                 if stream.sends_outcomes and not self._body.get("queue"):
                     outcome = Outcome(stream.outcomes)
                     self._may_wait_on_stream = True
-                    answer = await self._put(query, min(left, ACCEPT_MAX), f"stream-outcome={outcome.request_id}")
+                    preferences = f"stream-outcome={outcome.request_id}", f"claim-connections={connections_max('claim')}"
+                    answer = await self._put(query, min(left, ACCEPT_MAX), *preferences)
             if not outcome:
                 return await self._put(query, self._timeout())
             if not answer:

@@ -27,6 +27,7 @@ class Pool:
             self._headers += "X-Forwarded-Proto: https\r\n"
         self._idle: list[Connection] = []
         self._reserved: list[Connection] = []  # at most one, which no waiting claim gets
+        self._generation = 0  # a connection of an earlier one may lead to another sidecar
 
     @property
     def inherited(self) -> bool:
@@ -99,6 +100,8 @@ class Pool:
         return connection
 
     def close_idle(self) -> None:
+        """Also closes the connections that are in use, after their responses."""
+        self._generation += 1
         _close_all(self._idle)
         _close_all(self._reserved)
 
@@ -114,6 +117,7 @@ class Pool:
         return await self._exchange(io, await io.call(self._connect), idle, request, timeout)
 
     async def _exchange(self, io: IO, connection: Connection, idle: list[Connection], request: bytes, timeout: float | None) -> Json:
+        generation = self._generation
         try:
             status = await connection.ask(io, request, timeout)
             body = await connection.body(io)
@@ -124,7 +128,7 @@ class Pool:
         # A full sidecar has only a few connections left for holders, and a refused one would occupy one of them.
         is_refused = error and error.code == "overloaded"
         has_room = (len(idle) < IDLE_MAX or len(idle) < len(self.turns.queued)) if idle is self._idle else not idle
-        if connection.reusable and not is_refused and has_room:
+        if connection.reusable and not is_refused and has_room and generation == self._generation:
             idle.append(connection)
         else:
             connection.close()

@@ -23,7 +23,7 @@ FILES_DIVISOR = 4  # each kind leaves the other files to the app and to the othe
 
 class _Queue:
     def __init__(self, kind: Kind) -> None:
-        self._limit = CONNECTIONS_MAX[kind]
+        self._kind = kind
         self._mutex = threading.RLock()  # reentrant, because a signal handler may release a lock
         self._running: set[Latch] = set()
         self._queued: OrderedDict[Latch, None] = OrderedDict()
@@ -43,7 +43,7 @@ class _Queue:
             self._advance()
 
     def _advance(self) -> None:
-        while self._queued and (not self._running or len(self._running) < min(self._limit, _files_max() // FILES_DIVISOR)):
+        while self._queued and (not self._running or len(self._running) < connections_max(self._kind)):
             try:
                 turn, _ = self._queued.popitem(last=False)
             except KeyError:  # a signal handler was faster
@@ -96,6 +96,10 @@ class Turn:
         finally:
             self._turns.queued.discard(self._begun)
         raise no_answer(self._turns.url, TimeoutError("earlier requests have got no response"))
+
+
+def connections_max(kind: Kind) -> int:
+    return min(CONNECTIONS_MAX[kind], _files_max() // FILES_DIVISOR)
 
 
 def _files_max() -> int:

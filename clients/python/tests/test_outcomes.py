@@ -68,6 +68,21 @@ def test_waiter_keeps_its_claim_when_the_stream_is_cut(client, url, name):
     assert claim_ids(relay) == [granted.claim_id] * 2
 
 
+def test_connection_in_use_is_not_kept_when_its_stream_is_retired(client, url, name):
+    held, accepted, retired = client.lock(name).acquire(), threading.Event(), threading.Event()
+    with Relay(url) as relay:
+        relay.hold_response = lambda data: data.startswith(b"HTTP/1.1 202") and (accepted.set() or retired)
+        lock = Client(relay.url).lock(name, wait=FOREVER, ttl=600)
+        waiter = in_thread(lock.acquire)
+        assert accepted.wait(LONG)
+        lock._link.keeper.retire(lock._link.keeper.streams.open_client_id())
+        retired.set()
+        eventually(lambda: lock._wait.io._sleeping)
+        assert not lock._link.pool._idle
+        held.release()
+        waiter.result(LONG).release()
+
+
 def test_request_blocks_at_an_older_sidecar(client, url, name):
     held = client.lock(name).acquire()
     with Relay(url) as relay:

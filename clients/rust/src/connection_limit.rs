@@ -25,6 +25,10 @@ impl ConnectionLimit {
         Self { turns: Arc::new(Semaphore::new(size)), size }
     }
 
+    pub(crate) fn size(&self) -> usize {
+        self.size
+    }
+
     pub(crate) fn is_reached(&self) -> bool {
         self.turns.available_permits() == 0
     }

@@ -69,9 +69,9 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// Ends with CRLF.
-    pub(crate) fn header(&self) -> String {
-        format!("Prefer: stream-outcome={}\r\n", self.request_id)
+    /// Ends with CRLF. `connections` is the limit for claims.
+    pub(crate) fn header(&self, connections: usize) -> String {
+        format!("Prefer: stream-outcome={}, claim-connections={connections}\r\n", self.request_id)
     }
 
     /// For the time before the 202. Outlasts the stream, because the request's connection may still bring a grant.

@@ -1,6 +1,7 @@
 //! Requests on kept connections.
 
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use std::time::Instant;
@@ -28,6 +29,8 @@ pub(crate) struct Pool {
     /// A socket works only while its runtime runs, so other runtimes connect anew.
     runtime: runtime::Id,
     idle: Mutex<Vec<Connection>>,
+    /// A connection of an earlier generation may lead to another sidecar.
+    generation: AtomicU64,
     // Each kind has its own limit, so that a holder never waits behind new claims.
     pub(crate) claims: ConnectionLimit,
     /// For the requests that learn the deadline after a grant.
@@ -41,6 +44,7 @@ impl Pool {
             sidecar,
             runtime: runtime.id(),
             idle: Mutex::default(),
+            generation: AtomicU64::new(0),
             claims: ConnectionLimit::new(CLAIM_CONNECTIONS_MAX),
             deadlines: ConnectionLimit::new(DEADLINE_CONNECTIONS_MAX),
             releases: ConnectionLimit::new(RELEASE_CONNECTIONS_MAX),
@@ -67,7 +71,9 @@ impl Pool {
         }
     }
 
+    /// Also closes the connections that are in use, after their responses.
     pub(crate) fn close_idle(&self) {
+        self.generation.fetch_add(1, Ordering::Relaxed);
         locked(&self.idle).clear();
     }
 
@@ -133,6 +139,7 @@ impl Pool {
             self.sidecar.headers()?,
             body.len(),
         );
+        let generation = self.generation.load(Ordering::Relaxed);
         let head = Head::exchange(&mut connection, &request).await?;
         let body = head.read_body(&mut connection).await?;
         let answer = match head.is_success() {
@@ -142,7 +149,8 @@ impl Pool {
         };
         // A full sidecar would refuse every further claim on a connection on which it has refused one.
         let is_refused = answer.as_ref().is_err_and(|error| error.code == "overloaded");
-        if head.is_kept && !is_refused && self.is_of_this_runtime() {
+        let is_current = generation == self.generation.load(Ordering::Relaxed);
+        if head.is_kept && !is_refused && is_current && self.is_of_this_runtime() {
             self.keep(connection);
         }
         answer

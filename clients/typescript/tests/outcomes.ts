@@ -170,7 +170,8 @@ test("a durable claim is repeated without the stream at a sidecar that does not 
     request: ({ method, url }, response) => method === "PUT" && url!.includes("client=") && response.writeHead(404).end(NOT_FOUND),
   });
   for (const name of ["a", "b"]) await (await client.lock(name, { durable: true })).release();
-  assert.deepEqual(seen.claims.map(({ headers }) => headers.prefer), ["stream-outcome=1", undefined, "stream-outcome=2", undefined]);
+  const preferences = seen.claims.map(({ headers }) => headers.prefer?.toString().replace(/, claim-connections=\d+$/, ", N"));
+  assert.deepEqual(preferences, ["stream-outcome=1, N", undefined, "stream-outcome=2, N", undefined]);
   assert.equal(seen.streams.length, 1);
 });
 

@@ -13,7 +13,7 @@ use crate::openapi_params::ClaimIdPath;
 use crate::requests::action_bodies::{RenewRequestBody, parse_renew};
 use crate::requests::claim_body::{ClaimRequestBody, parse_claim};
 use crate::requests::prefer::{
-    ASYNC_APPLIED, is_candidate, outcome_request_id, prefers_async, reports_loss,
+    ASYNC_APPLIED, claim_connections, is_candidate, outcome_request_id, prefers_async, reports_loss,
 };
 use crate::requests::query::{QueryParams, claim_id, client_id};
 use crate::responses::claim_events::{ClaimBinding, claim_events_response};
@@ -51,15 +51,15 @@ const LATE_AFTER: Duration = Duration::from_secs(1);
 /// With `client`, the claim is bound to that stream (`streamClientEvents`), unless it is durable. If a sidecar with a state
 /// directory restarts during the wait, repeat the request within 10 s: the claim has kept its place.
 ///
-/// With `client` and `Prefer: stream-outcome=ID`, a claim that has to wait gets 202 without a body, and gives its connection
-/// back. The response follows on the stream, as an event `outcome` with this `ID`. To cancel the wait, list the claim in
+/// With `client` and `Prefer: stream-outcome=ID`, a claim that is not decided at once gets 202 without a body, and gives its
+/// connection back. The response follows on the stream, as an event `outcome` with this `ID`. To cancel the wait, list the claim in
 /// `abandon` of `renewClient`, and release it with `unused=true`.
 #[utoipa::path(
     put, path = "/v1/claims/{claim_id}", operation_id = "putClaim", tag = "claims",
     params(
         ClaimIdPath,
         ("client" = inline(Option<String>), Query, description = "The id of an open client stream", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
-        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention. `stream-outcome=ID`: the response may come on the stream of `client`"),
+        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention. `stream-outcome=ID`: the response may come on the stream of `client`. `claim-connections=N`: with `stream-outcome`, half of the client's N connections may wait 100 ms for a direct response"),
     ),
     request_body = ClaimRequestBody,
     responses(
@@ -79,6 +79,7 @@ pub(crate) async fn put_claim(
     let params = QueryParams::parse(request.uri(), &["client"])?;
     let trace = RequestTrace::of(&request);
     let request_id = outcome_request_id(request.headers())?;
+    let connections = claim_connections(request.headers())?;
     let mut claim = read_claim(request).await?;
     let client = params
         .get("client")
@@ -102,6 +103,7 @@ pub(crate) async fn put_claim(
         state: state.clone(),
         client: client.clone(),
         request_id,
+        connections,
         claim_id: id.clone(),
         is_durable: claim.is_durable,
         trace: trace.clone(),

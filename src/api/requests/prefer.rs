@@ -9,6 +9,7 @@ const RESPOND_ASYNC: &str = "respond-async";
 const REQUIRE_RENEWALS: &str = "require-renewals";
 const STREAM_OUTCOMES: &str = "stream-outcomes";
 const STREAM_OUTCOME: &str = "stream-outcome";
+const CLAIM_CONNECTIONS: &str = "claim-connections";
 const CANDIDATE: &str = "candidate";
 const LOST: &str = "lost";
 
@@ -52,6 +53,13 @@ pub(crate) fn outcome_request_id(headers: &HeaderMap) -> Result<Option<ClaimId>,
             "the request id in `Prefer: {STREAM_OUTCOME}=ID`, without quotation marks, {error}"
         ))
     })
+}
+
+/// How many connections the client has for its claims. 0 if it does not say.
+pub(crate) fn claim_connections(headers: &HeaderMap) -> Result<usize, Problem> {
+    let count = preference_value(headers, CLAIM_CONNECTIONS).map_or(Ok(0), str::parse);
+    let detail = || format!("`Prefer: {CLAIM_CONNECTIONS}=N` needs a whole number");
+    count.map_err(|_| Problem::invalid(detail()))
 }
 
 /// Whether a claim is for an election. Not a field of the body, because earlier sidecars refuse fields that they do not know.

@@ -13,7 +13,7 @@ const DAY_MS: u64 = 86_400_000;
 /// The claim id is also the request id.
 async fn put_for(served: &Served, client: &str, id: &str, body: &Value) -> Answer {
     let path = format!("/v1/claims/{id}?client={client}");
-    let prefer = format!("prefer: candidate, stream-outcome={id}\r\n");
+    let prefer = format!("prefer: candidate, stream-outcome={id}, claim-connections=64\r\n");
     served
         .send_with("PUT", &path, &prefer, &body.to_string())
         .await
@@ -84,6 +84,20 @@ async fn more_claims_wait_than_there_are_connections_and_are_granted_in_order() 
     let count = r#"{route="/v1/claims/{claim_id}",method="PUT",status="201"} 21"#;
     assert!(metrics.contains(count), "{metrics}");
     assert!(!metrics.contains(r#"status="202""#), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_spare_connections_even_the_grant_of_a_free_lock_comes_on_the_stream() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let mut stream = open(&served, "k").await;
+    let prefer = "prefer: stream-outcome=r, claim-connections=1\r\n";
+    let (path, body) = ("/v1/claims/a?client=k", r#"{"lock":"a"}"#);
+    assert_eq!(
+        served.send_with("PUT", path, prefer, body).await.status,
+        202
+    );
+    assert_eq!(stream.data_with("request_id").await["status"], 201);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -233,6 +247,12 @@ async fn a_preference_that_cannot_be_followed_is_refused() {
         ("?client=k", "=r", r#"{"lock":"a","queue":true}"#, "`queue`"),
         ("?client=k", "", r#"{"lock":"a"}"#, "request id"),
         ("?client=k", r#"="r""#, r#"{"lock":"a"}"#, "quotation marks"),
+        (
+            "?client=k",
+            "=r, claim-connections=many",
+            r#"{"lock":"a"}"#,
+            "whole number",
+        ),
     ] {
         let (path, prefer) = (
             format!("/v1/claims/a{query}"),

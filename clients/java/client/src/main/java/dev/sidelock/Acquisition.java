@@ -156,7 +156,8 @@ final class Acquisition {
             if (!omitsStream && stream.sendsOutcomes()) {
                 var requestId = claim.id + "-" + requests++;
                 outcome = stream.outcomes.expect(requestId);
-                put(path, "Prefer: stream-outcome=" + requestId + "\r\n", Math.min(nanosLeft(), ACCEPT_MAX.toNanos()));
+                var prefer = "Prefer: stream-outcome=" + requestId + ", claim-connections=" + keeper.sidecar.claims.size + "\r\n";
+                put(path, prefer, Math.min(nanosLeft(), ACCEPT_MAX.toNanos()));
                 mayWaitOnStream = true;
             } else {
                 if (waitMs > 0) endTurn(); // the request blocks, and must not hold up the holder's further claims

@@ -10,10 +10,11 @@ final class ConnectionLimit {
     private static final int SHARE_OF_FILES = Math.max(OpenFiles.limit() / 4, 1);
 
     private final Set<CompletableFuture<Void>> queued = new LinkedHashSet<>();
+    final int size;
     private int free;
     private volatile long answeredAt = System.nanoTime();
 
-    ConnectionLimit(int connectionsMax) { free = Math.min(connectionsMax, SHARE_OF_FILES); }
+    ConnectionLimit(int connectionsMax) { free = size = Math.min(connectionsMax, SHARE_OF_FILES); }
 
     /** Returns a turn, which completes when the request may be sent. Its callbacks must not block. Call {@link #leave} in any case. */
     synchronized CompletableFuture<Void> enter() {

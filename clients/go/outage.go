@@ -59,6 +59,10 @@ func (o *outage) pause(err error, waitLeft time.Duration, isStale bool) (time.Du
 		o.staleRepeats++
 		return outagePauseMin / 2, isStale && o.staleRepeats <= staleRepeatsMax
 	}
+	if full := (*LockError)(nil); errors.As(err, &full) && full.Code == CodeOverloaded && full.RetryAfter > outagePauseMax {
+		warnOfOutage(err) // the sidecar spreads the repetitions of a crowd
+		return min(full.RetryAfter, waitLeft), true
+	}
 	now := time.Now()
 	if now.Sub(o.failedAt) > outageOverAfter {
 		o.began = now

@@ -48,11 +48,16 @@ export class Outage {
    */
   pauseMs(error: LockError, waitLeftMs: number, isStale: boolean): number | undefined {
     if (!(waitLeftMs > 0)) return isStale && ++this.#staleRepeats <= STALE_REPEATS_MAX ? PAUSE_MIN_MS / 2 : undefined;
+    const { code, message, retryAfterMs = 0 } = error;
+    if (code === "overloaded" && retryAfterMs > PAUSE_MAX_MS) {
+      warnOfOutage(`waiting for an outage to end: ${message}`); // the sidecar spreads the repetitions of a crowd
+      return Math.min(retryAfterMs, waitLeftMs);
+    }
     const now = monotonic();
     if (now - this.#failedAt > OVER_AFTER_MS) this.#began = now;
     this.#failedAt = now;
     const lasted = now - this.#began;
-    if (lasted >= WARN_AFTER_MS) warnOfOutage(`waiting for an outage to end: ${error.message}`);
+    if (lasted >= WARN_AFTER_MS) warnOfOutage(`waiting for an outage to end: ${message}`);
     return Math.min(Math.min(PAUSE_MIN_MS + lasted / 2, PAUSE_MAX_MS) * (1 - Math.random() / 2), waitLeftMs);
   }
 }

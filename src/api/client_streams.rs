@@ -10,10 +10,10 @@ use axum::response::sse::Event;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::pending_outcomes::PendingOutcomes;
 use crate::responses::claim_events::ClaimBinding;
 use crate::responses::claims::{ClaimBody, has_ended};
 use crate::stream_connection::StreamConnection;
-use crate::stream_outcomes::PendingOutcomes;
 use sidelock_config::limits;
 use sidelock_http::event_stream::json_event;
 use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
@@ -118,6 +118,11 @@ impl StreamClient {
     /// Waits until the stream has room for the event, or has ended.
     pub(crate) async fn send(&self, event: Event) {
         self.events.send(event).await.ok();
+    }
+
+    /// Room for one event, if the stream has it now.
+    pub(crate) fn room(&self) -> Option<mpsc::Permit<'_, Event>> {
+        self.events.try_reserve().ok()
     }
 
     pub(crate) async fn stream_ended(&self) {

@@ -15,6 +15,7 @@ mod openapi_examples;
 mod openapi_headers;
 mod openapi_params;
 mod origin;
+mod pending_outcomes;
 mod requests;
 mod responses;
 mod router;

@@ -1,18 +1,14 @@
 //! Moves the response to a claim request onto the client's stream, so that a waiting call needs no connection. The request
 //! itself runs as if it blocked. The rules are in `docs/internals/client-protocol.md`.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::http::{Method, StatusCode};
 use axum::response::sse::Event;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::client_streams::StreamClient;
@@ -20,71 +16,24 @@ use crate::context::AppState;
 use crate::metrics::count_request;
 use crate::middleware::{DeferredStatus, panic_problem};
 use crate::requests::prefer::OUTCOME_APPLIED;
-use crate::responses::decisions::{Decision, decision_response, outcome_event};
+use crate::responses::decisions::{decision_response, outcome_event};
 use crate::spans::RequestTrace;
 use sidelock_config::limits;
-use sidelock_platform::memory_budget::{MemoryUse, Reservation};
-use sidelock_sidecar::service::Unavailable;
-use sidelock_table::id::ClaimId;
-use sidelock_views::problem::Problem;
+use sidelock_platform::clock::{BootClock, Clock};
+use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
+use sidelock_sidecar::service::{ClaimAnswer, ClaimError, Unavailable};
+use sidelock_table::apply::policy::WAITERS_MAX;
+use sidelock_table::id::{ClaimId, LockName};
+use sidelock_views::problem::{Problem, ProblemCode};
 
 /// The task of a wait, with the futures of the request or with its outcome.
 const WAIT_BYTES: usize = 5 * 1024;
+/// The further waiters for a lock leave this part of the budget to other locks, which their holder may need before it releases.
+const LEFT_TO_OTHER_LOCKS_DIVISOR: usize = 8;
 
 const ROUTE: &str = "/v1/claims/{claim_id}";
 
-/// The requests of one client whose response may come on its stream.
-#[derive(Default)]
-pub(crate) struct PendingOutcomes {
-    /// Requests that still have their connection.
-    connected: AtomicUsize,
-    /// The others, by their claim.
-    waits: Mutex<HashMap<ClaimId, ClaimWaits>>,
-}
-
-/// A client can repeat a request whose 202 it has not got.
-#[derive(Default)]
-struct ClaimWaits {
-    count: usize,
-    cancelled: CancellationToken,
-}
-
-impl PendingOutcomes {
-    /// Ends the requests for this claim without an outcome.
-    pub(crate) fn cancel(&self, id: &ClaimId) {
-        if let Some(waits) = self.waits.lock().get(id) {
-            waits.cancelled.cancel();
-        }
-    }
-
-    fn register(&self, id: &ClaimId) -> CancellationToken {
-        let mut all = self.waits.lock();
-        let waits = all.entry(id.clone()).or_default();
-        if waits.cancelled.is_cancelled() {
-            waits.cancelled = CancellationToken::new();
-        }
-        waits.count += 1;
-        waits.cancelled.clone()
-    }
-
-    fn unregister(&self, id: &ClaimId) {
-        if let Entry::Occupied(mut waits) = self.waits.lock().entry(id.clone()) {
-            waits.get_mut().count -= 1;
-            if waits.get().count == 0 {
-                waits.remove();
-            }
-        }
-    }
-}
-
-/// Counts a request that has its connection.
-struct Connected<'a>(&'a AtomicUsize);
-
-impl Drop for Connected<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
+type Decision = BoxFuture<'static, Result<ClaimAnswer, ClaimError>>;
 
 /// A claim request with `Prefer: stream-outcome`.
 pub(crate) struct OutcomeRequest {
@@ -94,41 +43,85 @@ pub(crate) struct OutcomeRequest {
     /// The client's limit on connections for claims. Half of them stay free, so that no claim waits for one behind waiters.
     pub(crate) connections: usize,
     pub(crate) claim_id: ClaimId,
+    pub(crate) first_lock: LockName,
+    pub(crate) may_wait: bool,
     pub(crate) is_durable: bool,
     pub(crate) trace: RequestTrace,
 }
 
 impl OutcomeRequest {
     /// The usual response if the decision comes soon, and otherwise 202.
-    pub(crate) async fn respond(
-        self,
-        mut decision: BoxFuture<'static, Decision>,
-    ) -> Result<Response, Problem> {
+    pub(crate) async fn respond(self, mut decision: Decision) -> Result<Response, Problem> {
         // Before the claim exists, so that a refusal leaves nothing behind.
-        let budget = self.state.sidecar.memory_budget();
-        let memory = budget.reserve(MemoryUse::Connections, WAIT_BYTES);
-        let memory = memory.map_err(Unavailable::MemoryFull)?;
+        let memory = match self.admit() {
+            Ok(memory) => memory,
+            Err(error) => return self.refuse_at_once(error),
+        };
         if let Some(decided) = self.wait_on_connection(&mut decision).await {
-            return Ok(decision_response(&decided?));
+            return Ok(decision_response(
+                &decided.map_err(|error| self.refuse(error))?,
+            ));
         }
-        let cancelled = self.client.outcomes().register(&self.claim_id);
+        let outcomes = self.client.outcomes();
+        let cancelled = outcomes.register(&self.claim_id, &self.first_lock);
         tokio::spawn(self.send_outcome(decision, cancelled, memory));
-        let mut response = (StatusCode::ACCEPTED, [OUTCOME_APPLIED]).into_response();
-        response.extensions_mut().insert(DeferredStatus);
-        Ok(response)
+        Ok(accepted())
+    }
+
+    /// A package closes a connection on which it gets `overloaded`, so a crowd gets its refusals on the stream.
+    fn refuse_at_once(&self, error: ClaimError) -> Result<Response, Problem> {
+        let problem = self.refuse(error);
+        let Some(room) = self.client.room().filter(|_| self.waits_ahead() > 0) else {
+            return Err(problem);
+        };
+        room.send(self.record(Err(problem)));
+        Ok(accepted())
+    }
+
+    /// The client's other waits for the same lock.
+    fn waits_ahead(&self) -> usize {
+        match self.may_wait {
+            true => self.client.outcomes().count_for(&self.first_lock),
+            false => 0,
+        }
+    }
+
+    fn refuse(&self, error: ClaimError) -> Problem {
+        let problem = problem_of(error);
+        // A wait that has its outcome still counts itself.
+        if problem.code() != ProblemCode::Overloaded || self.waits_ahead() <= 1 {
+            return problem;
+        }
+        problem.with_retry_after(self.client.outcomes().plan_repetition(BootClock.now()))
+    }
+
+    fn admit(&self) -> Result<Reservation, ClaimError> {
+        let budget = self.state.sidecar.memory_budget();
+        let ahead = self.waits_ahead();
+        // The cluster would need a commit to refuse each repetition.
+        if ahead >= WAITERS_MAX as usize {
+            return Err(ClaimError::QueueFull {
+                lock: self.first_lock.clone(),
+                waiters_max: WAITERS_MAX,
+                policy: "".into(),
+            });
+        }
+        let limit = budget.limit().filter(|_| ahead > 0);
+        let needed = WAIT_BYTES + limit.map_or(0, |it| it / LEFT_TO_OTHER_LOCKS_DIVISOR);
+        let checked = budget.check(MemoryUse::Connections, needed, Priority::Normal);
+        checked.map_err(Unavailable::MemoryFull)?;
+        Ok(budget.charge(MemoryUse::Connections, WAIT_BYTES))
     }
 
     /// Polls the decision at least once, so that the claim has its place before the client gets 202.
     async fn wait_on_connection(
         &self,
-        decision: &mut BoxFuture<'static, Decision>,
-    ) -> Option<Decision> {
-        let connected = &self.client.outcomes().connected;
-        let others = connected.fetch_add(1, Ordering::Relaxed);
-        let _counted = Connected(connected);
-        if others >= limits::CLIENT_CONNECTED_WAITS_MAX.min(self.connections / 2) {
+        decision: &mut Decision,
+    ) -> Option<Result<ClaimAnswer, ClaimError>> {
+        let count_max = limits::CLIENT_CONNECTED_WAITS_MAX.min(self.connections / 2);
+        let Some(_connected) = self.client.outcomes().stay_connected(count_max) else {
             return decision.now_or_never();
-        }
+        };
         let decided = tokio::time::timeout(limits::CLIENT_CONNECTED_WAIT, decision);
         decided.await.ok()
     }
@@ -136,36 +129,76 @@ impl OutcomeRequest {
     /// Dropping the decision cancels the claim, or releases a grant that no other response has.
     async fn send_outcome(
         self,
-        mut decision: BoxFuture<'static, Decision>,
+        mut decision: Decision,
         cancelled: CancellationToken,
         _memory: Reservation,
     ) {
-        let decided = tokio::select! {
+        let event = tokio::select! {
             biased;
             () = cancelled.cancelled() => None,
             () = self.client.stream_ended() => None,
-            decided = AssertUnwindSafe(&mut decision).catch_unwind() => Some(decided),
+            decided = AssertUnwindSafe(&mut decision).catch_unwind() => Some(match decided {
+                Ok(decided) => self.record(decided.map_err(|error| self.refuse(error))),
+                Err(_panic) => self.record(Err(panic_problem())),
+            }),
         };
-        let event = decided.map(|it| self.record(it.unwrap_or_else(|_| Err(panic_problem()))));
         // A durable claim may be repeated at another sidecar, which a late cancellation here would undo.
         if event.is_none() && !self.is_durable && self.client.has_broken_stream() {
-            let left =
-                tokio::time::timeout(limits::CLIENT_RECONNECT_TIMEOUT, cancelled.cancelled());
-            left.await.ok();
+            let timeout = limits::CLIENT_RECONNECT_TIMEOUT;
+            let waited = tokio::time::timeout(timeout, cancelled.cancelled());
+            waited.await.ok();
         }
         drop(decision);
-        self.client.outcomes().unregister(&self.claim_id);
+        let outcomes = self.client.outcomes();
+        outcomes.unregister(&self.claim_id, &self.first_lock);
         if let Some(event) = event {
             self.client.send(event).await;
         }
     }
 
     /// Records the status of the outcome as that of the request, and returns the event.
-    fn record(&self, decided: Decision) -> Event {
+    fn record(&self, decided: Result<ClaimAnswer, Problem>) -> Event {
         let (request_id, trace_id) = (self.request_id.as_str(), &self.trace.trace_id);
         let (status, event) = outcome_event(request_id, &self.claim_id, &decided, trace_id);
         self.trace.record_outcome(status);
         count_request(self.state.sidecar.metrics(), ROUTE, &Method::PUT, status);
         event
+    }
+}
+
+fn accepted() -> Response {
+    let mut response = (StatusCode::ACCEPTED, [OUTCOME_APPLIED]).into_response();
+    response.extensions_mut().insert(DeferredStatus);
+    response
+}
+
+/// A queue that is full without a policy's limit is a lack of capacity, so the client waits for room as in an outage. Otherwise
+/// a process could have no more tasks for one lock than a queue has places.
+fn problem_of(error: ClaimError) -> Problem {
+    let ClaimError::QueueFull {
+        waiters_max: WAITERS_MAX,
+        ..
+    } = error
+    else {
+        return error.into();
+    };
+    let detail = Problem::from(error).detail().to_owned();
+    Problem::new(ProblemCode::Overloaded, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_is_an_overload_unless_a_policy_has_set_its_limit() {
+        for (waiters_max, code) in [(WAITERS_MAX, "overloaded"), (5, "quota-exceeded")] {
+            let full = ClaimError::QueueFull {
+                lock: LockName::parse("a").unwrap(),
+                waiters_max,
+                policy: "".into(),
+            };
+            assert_eq!(problem_of(full).code().as_str(), code);
+        }
     }
 }

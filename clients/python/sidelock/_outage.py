@@ -48,6 +48,9 @@ class Outage:
         if wait_left <= 0:
             self._stale_repeats += 1
             return PAUSE_MIN / 2 if is_stale and self._stale_repeats <= STALE_REPEATS_MAX else None
+        if error.code == "overloaded" and (stated := (error.retry_after_ms or 0) / 1000) > PAUSE_MAX:
+            warn_rarely(OUTAGE_WARNING, error)  # the sidecar spreads the repetitions of a crowd
+            return min(stated, wait_left)
         now = monotonic()
         if now - self._failed_at > OVER_AFTER:
             self._began = now

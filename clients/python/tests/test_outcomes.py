@@ -9,6 +9,7 @@ import pytest
 from relay import Relay, response
 from sidelock import FOREVER, AsyncClient, Client, LockError, _outcomes
 from sidelock._log import _warned_at
+from sidelock._outage import Outage
 from waits import LONG, eventually, in_thread, queued
 
 NOT_FOUND = response(404, '{"code": "not-found", "retryable": false, "trace_id": "ab"}')
@@ -134,3 +135,9 @@ def test_stream_notices_a_dead_peer_within_30_seconds(client, name):
         option = stream.connection._socket.getsockopt
         idle, interval, count = (option(socket.IPPROTO_TCP, it) for it in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT))
         assert option(socket.SOL_SOCKET, socket.SO_KEEPALIVE) and idle + interval * count < 30
+
+
+@pytest.mark.parametrize(("retry_after_ms", "wait_left", "pause"), [(30_000, 60, 30), (30_000, 5, 5), (1000, 60, 0.1)])
+def test_only_a_long_retry_after_of_an_overload_sets_the_pause(retry_after_ms, wait_left, pause):
+    error = LockError("overloaded", "full", True, {"retry_after_ms": retry_after_ms})
+    assert pause / 2 <= Outage().pause(error, wait_left, is_stale=False) <= pause

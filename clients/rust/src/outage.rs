@@ -54,6 +54,11 @@ impl Outage {
             self.stale_repeats += 1;
             return (is_stale && self.stale_repeats <= STALE_REPEATS_MAX).then_some(PAUSE_MIN / 2);
         }
+        // The sidecar spreads the repetitions of a crowd.
+        if let Some(stated) = error.retry_after.filter(|it| error.code == "overloaded" && *it > PAUSE_MAX) {
+            OUTAGE.warn(format_args!("waiting for an outage to end: {error}"));
+            return Some(stated.min(wait_left));
+        }
         let now = Instant::now();
         let began = match self.first_and_last_failure {
             Some((first, last)) if now - last <= OVER_AFTER => first,

@@ -19,7 +19,7 @@ use crate::requests::query::{QueryParams, claim_id, client_id};
 use crate::responses::claim_events::{ClaimBinding, claim_events_response};
 use crate::responses::claims::{ClaimBody, ClaimList, has_ended};
 use crate::responses::decisions::{
-    Decision, SIDELOCK_CLAIM_ID, claim_id_value, claim_response, decision_response,
+    SIDELOCK_CLAIM_ID, claim_id_value, claim_response, decision_response,
 };
 use crate::spans::{ClaimSpan, RequestTrace, random_id};
 use crate::stream_connection::StreamConnection;
@@ -105,6 +105,8 @@ pub(crate) async fn put_claim(
         request_id,
         connections,
         claim_id: id.clone(),
+        first_lock: claim.locks[0].name.clone(),
+        may_wait: !claim.wait.is_zero(),
         is_durable: claim.is_durable,
         trace: trace.clone(),
     };
@@ -118,7 +120,7 @@ async fn decide(
     claim: ClaimRequest,
     trace: RequestTrace,
     client: Option<Arc<StreamClient>>,
-) -> Decision {
+) -> Result<ClaimAnswer, ClaimError> {
     let answer = submit_claim(&state, id, claim, &trace).await?;
     if let Some(client) = client {
         bind_to_client(&client, &answer)?;
@@ -206,7 +208,7 @@ async fn submit_claim(
     id: ClaimId,
     claim: ClaimRequest,
     trace: &RequestTrace,
-) -> Result<ClaimAnswer, Problem> {
+) -> Result<ClaimAnswer, ClaimError> {
     let span = ClaimSpan::begin(trace, &id, &claim);
     let (started, wait) = (BootClock.now(), claim.wait);
     let decision = state.sidecar.claim(id, claim, span.context.clone()).await;
@@ -217,7 +219,7 @@ async fn submit_claim(
     }
     let is_late = BootClock.now().since(started) > wait + LATE_AFTER;
     metrics.record_decision(classify_decision(&decision, is_late));
-    Ok(decision?)
+    decision
 }
 
 fn bind_to_client(client: &Arc<StreamClient>, answer: &ClaimAnswer) -> Result<(), ClaimError> {

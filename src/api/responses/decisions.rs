@@ -16,9 +16,6 @@ use sidelock_views::problem::Problem;
 const SIDELOCK_TOKEN: HeaderName = HeaderName::from_static("sidelock-token");
 pub(crate) const SIDELOCK_CLAIM_ID: HeaderName = HeaderName::from_static("sidelock-claim-id");
 
-/// The result of a request for a claim.
-pub(crate) type Decision = Result<ClaimAnswer, Problem>;
-
 #[derive(Serialize)]
 struct OutcomeBody<'a, B> {
     request_id: &'a str,
@@ -37,7 +34,7 @@ pub(crate) fn decision_response(answer: &ClaimAnswer) -> Response {
 pub(crate) fn outcome_event(
     request_id: &str,
     claim_id: &ClaimId,
-    decision: &Decision,
+    decision: &Result<ClaimAnswer, Problem>,
     trace_id: &str,
 ) -> (StatusCode, Event) {
     match decision {

@@ -229,12 +229,38 @@ async fn a_full_sidecar_refuses_a_wait_at_once_and_keeps_the_earlier_ones() {
     until_queued(&served, "a", 1).await;
     let budget = cluster.driver.memory_budget();
     budget.set_limit(Some(1));
-    let refused = put_for(&served, "k", "second", &waiter("a", false)).await;
-    refused.problem(429, "overloaded");
+    for (id, lock) in [("second", "a"), ("other", "b")] {
+        let (status, refusal) = decision(&served, &mut stream, id, &waiter(lock, false)).await;
+        assert_eq!((status, &refusal["code"]), (429, &json!("overloaded")));
+    }
     budget.set_limit(None);
     delete(&served, "a").await;
     assert_eq!(stream.data_with("request_id").await["request_id"], "first");
     until_queued(&served, "a", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_waiters_for_one_lock_leave_memory_for_the_next_lock_of_its_holder() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let mut stream = open(&served, "k").await;
+    occupy(&served, "a").await;
+    cluster.driver.memory_budget().set_limit(Some(2 << 20));
+    let (prefer, body) = (
+        "prefer: stream-outcome=r\r\n",
+        waiter("a", false).to_string(),
+    );
+    for number in 0..400 {
+        let path = format!("/v1/claims/w{number}?client=k");
+        served.send_with("PUT", &path, prefer, &body).await;
+    }
+    let refusal = stream.data_with("request_id").await;
+    assert_eq!(refusal["body"]["code"], "overloaded");
+    for id in ["b", "c", "d"] {
+        let answer = put_for(&served, "k", id, &waiter(id, false)).await;
+        assert!(answer.status < 300, "{}", answer.body);
+        until_state(&served, id, "granted").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,6 +37,10 @@ final class Outage {
     Optional<Duration> pause(LockException error, long waitLeftMs, boolean isStale) {
         if (waitLeftMs <= 0)
             return isStale && ++staleRepeats <= STALE_REPEATS_MAX ? Optional.of(Duration.ofMillis(PAUSE_MIN_MS / 2)) : Optional.empty();
+        if (error.code.equals("overloaded") && error.retryAfter != null && error.retryAfter.toMillis() > PAUSE_MAX_MS) {
+            warn(error); // the sidecar spreads the repetitions of a crowd
+            return Optional.of(Duration.ofMillis(Math.min(error.retryAfter.toMillis(), waitLeftMs)));
+        }
         long now = nowMs();
         if (now - failedAt >= OVER_AFTER_MS) began = now;
         failedAt = now;

@@ -38,6 +38,8 @@ pub(crate) struct StreamClient {
     sidecar: Arc<dyn Sidecar>,
     connection: StreamConnection,
     binding: Binding,
+    /// Such a client also abandons the claims that it has waited for, and may not know of their grants.
+    reads_outcomes: bool,
     events: mpsc::Sender<Event>,
     outcomes: PendingOutcomes,
     /// `None` once the stream has ended.
@@ -48,6 +50,8 @@ pub(crate) struct StreamClient {
 struct ClientClaim {
     /// `None` if the client has abandoned the claim. The entry stays, so that a late renewal does not bind it again.
     binding: Option<ClaimBinding>,
+    /// Whether the client has shown that it knows of the grant.
+    was_renewed: bool,
     /// Dropping this stops the task that waits for the end of the claim.
     _watch: oneshot::Sender<()>,
     _memory: Reservation,
@@ -67,6 +71,7 @@ impl ClientStreams {
         sidecar: Arc<dyn Sidecar>,
         connection: StreamConnection,
         needs_renewals: bool,
+        reads_outcomes: bool,
     ) -> Result<OpenStream, Problem> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let binding = match needs_renewals {
@@ -83,6 +88,7 @@ impl ClientStreams {
             sidecar,
             connection,
             binding,
+            reads_outcomes,
             events: sender,
             outcomes: PendingOutcomes::default(),
             claims: Mutex::new(Some(HashMap::new())),
@@ -161,6 +167,7 @@ impl StreamClient {
             let (watch, stopped) = oneshot::channel();
             let claim = ClientClaim {
                 binding: Some(binding),
+                was_renewed: false,
                 _watch: watch,
                 _memory: memory,
             };
@@ -173,6 +180,9 @@ impl StreamClient {
     /// Binds a claim, and starts its lease anew unless the client has abandoned it.
     pub(crate) fn renew(self: &Arc<Self>, id: &ClaimId) -> Result<(), ClaimError> {
         self.bind(id, 0)?;
+        if let Some(claim) = self.claims.lock().as_mut().and_then(|it| it.get_mut(id)) {
+            claim.was_renewed = true;
+        }
         if self.renewing_number().is_some() {
             self.sidecar.extend_bound_lease(id);
         }
@@ -196,6 +206,24 @@ impl StreamClient {
     /// Reports nothing more about a claim. It stays bound until the result is dropped.
     pub(crate) fn remove(&self, id: &ClaimId) -> Option<ClaimBinding> {
         self.remove_entry(id)?.binding
+    }
+
+    /// Unbinds all claims. A grant that has crossed the cancellation of its wait is abandoned, but no work runs under it. So it
+    /// ends like a bound claim, because a process that exits may not get its `DELETE` out.
+    fn end_stream(&self) {
+        let claims = self.claims.lock().take().unwrap_or_default();
+        let ends_unused = self.reads_outcomes && self.connection.is_closed_by_app();
+        for (id, claim) in claims {
+            if ends_unused && claim.binding.is_none() && !claim.was_renewed {
+                let connection = self.connection.clone();
+                drop(ClaimBinding::existing(
+                    &self.sidecar,
+                    &id,
+                    connection,
+                    self.binding,
+                ));
+            }
+        }
     }
 
     fn remove_entry(&self, id: &ClaimId) -> Option<ClientClaim> {
@@ -253,8 +281,7 @@ impl Drop for OpenStream {
     fn drop(&mut self) {
         let client = self.streams.0.lock().remove(&self.id);
         if let Some(client) = client {
-            let claims = client.claims.lock().take();
-            drop(claims);
+            client.end_stream();
         }
     }
 }

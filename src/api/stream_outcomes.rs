@@ -45,7 +45,6 @@ pub(crate) struct OutcomeRequest {
     pub(crate) claim_id: ClaimId,
     pub(crate) first_lock: LockName,
     pub(crate) may_wait: bool,
-    pub(crate) is_durable: bool,
     pub(crate) trace: RequestTrace,
 }
 
@@ -142,8 +141,8 @@ impl OutcomeRequest {
                 Err(_panic) => self.record(Err(panic_problem())),
             }),
         };
-        // A durable claim may be repeated at another sidecar, which a late cancellation here would undo.
-        if event.is_none() && !self.is_durable && self.client.has_broken_stream() {
+        // The claim keeps its place for a repeated request. A grant stays in the decision, which nobody polls any more.
+        if event.is_none() && self.client.has_broken_stream() {
             let timeout = limits::CLIENT_RECONNECT_TIMEOUT;
             let waited = tokio::time::timeout(timeout, cancelled.cancelled());
             waited.await.ok();

@@ -2,6 +2,7 @@
 
 import math
 import secrets
+import sys
 
 from ._address import dev_server_uses
 from ._claim import Claim
@@ -105,7 +106,8 @@ class Acquisition:
             async with self._link.pool.turns.take("claim", self._io, self._timeout()) as left:
                 stream = await self._link.keeper.streams.current(self._io)
                 self.claim.client_id, query = stream.client_id, f"?client={stream.client_id}"
-                if stream.sends_outcomes and not self._body.get("queue"):
+                # The stream's reader does not run while the interpreter shuts down.
+                if stream.sends_outcomes and not self._body.get("queue") and not sys.is_finalizing():
                     outcome = Outcome(stream.outcomes)
                     self._may_wait_on_stream = True
                     preferences = f"stream-outcome={outcome.request_id}", f"claim-connections={connections_max('claim')}"

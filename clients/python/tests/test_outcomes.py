@@ -3,6 +3,8 @@
 import asyncio
 import re
 import socket
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -93,6 +95,25 @@ def test_request_blocks_at_an_older_sidecar(client, url, name):
         held.release()
         waiter.result(LONG).release()
     assert claim_ids(relay) and not any("stream-outcome=" in head for head in relay.heads)
+
+
+def test_destructor_can_wait_at_the_exit(client, url, name):
+    program = f"""
+import os, sidelock
+class Buffer:
+    def __del__(self, client=sidelock.Client({url!r}), write=os.write):
+        with client.lock({name!r}, wait={LONG}):
+            write(1, b"flushed")
+sidelock.Client({url!r}).lock({name!r} + "/before").acquire().release()
+buffer = Buffer()
+"""
+    held = client.lock(name).acquire()
+    with Relay(url) as relay:
+        app = subprocess.Popen([sys.executable, "-B", "-c", program.replace(url, relay.url)], stdout=subprocess.PIPE)
+        queued(client, name)
+        held.release()
+        assert app.communicate(timeout=LONG)[0] == b"flushed"
+    assert ["stream-outcome=" in head for head in relay.heads if head.startswith("PUT")] == [True, False]
 
 
 def test_field_queue_is_still_accepted(client, name):

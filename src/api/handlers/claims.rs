@@ -107,7 +107,6 @@ pub(crate) async fn put_claim(
         claim_id: id.clone(),
         first_lock: claim.locks[0].name.clone(),
         may_wait: !claim.wait.is_zero(),
-        is_durable: claim.is_durable,
         trace: trace.clone(),
     };
     let decision = decide(state, id, claim, trace, Some(client));

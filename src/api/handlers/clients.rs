@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::context::AppState;
 use crate::openapi_params::ClientIdPath;
 use crate::requests::action_bodies::{ClientRenewRequestBody, parse_client_renew};
-use crate::requests::prefer::{applied_to_stream, prefers_renewals};
+use crate::requests::prefer::{applied_to_stream, prefers_outcomes, prefers_renewals};
 use crate::requests::query::{QueryParams, client_id};
 use crate::responses::clients::ClientRenewalBody;
 use crate::responses::event_stream::event_stream_response;
@@ -38,7 +38,7 @@ use sidelock_views::problem::Problem;
 ///
 /// An event `outcome` has the response to a `putClaim` with `Prefer: stream-outcome=ID`, in the fields `request_id`, `status`
 /// and `body`. If the stream ends, so do the waits for its outcomes. After a broken connection, repeat those requests within
-/// 2 s: claims that are not durable keep their places for so long.
+/// 2 s: their claims keep their places for so long.
 #[utoipa::path(
     get, path = "/v1/clients/{client_id}/events", operation_id = "streamClientEvents", tag = "claims",
     params(
@@ -63,6 +63,7 @@ pub(crate) async fn stream_client_events(
         state.sidecar.clone(),
         connection,
         prefers_renewals(request.headers()),
+        prefers_outcomes(request.headers()),
     )?;
     let reports = unfold(stream, |mut stream| async move {
         Some((stream.next_event().await?, stream))

@@ -35,9 +35,14 @@ pub(crate) fn prefers_renewals(headers: &HeaderMap) -> bool {
     prefers(headers, REQUIRE_RENEWALS)
 }
 
+/// Whether the client of a stream can read outcomes.
+pub(crate) fn prefers_outcomes(headers: &HeaderMap) -> bool {
+    prefers(headers, STREAM_OUTCOMES)
+}
+
 /// The header with the preferences that a client's stream follows. They are in one line, for clients that read only the first.
 pub(crate) fn applied_to_stream(headers: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
-    match (prefers_renewals(headers), prefers(headers, STREAM_OUTCOMES)) {
+    match (prefers_renewals(headers), prefers_outcomes(headers)) {
         (true, true) => Some(applied("require-renewals, stream-outcomes")),
         (true, false) => Some(applied(REQUIRE_RENEWALS)),
         (false, true) => Some(applied(STREAM_OUTCOMES)),

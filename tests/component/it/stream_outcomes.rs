@@ -167,7 +167,31 @@ async fn a_grant_on_the_stream_is_bound_to_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_grant_that_has_crossed_its_cancellation_ends_with_the_process() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let headers = format!("{EVENTS}prefer: require-renewals, stream-outcomes\r\n");
+    let mut stream = Stream::open(&served, "GET", "/v1/clients/k/events", &headers, "").await;
+    for id in ["crossed", "lost"] {
+        let (status, _) = decision(&served, &mut stream, id, &waiter(id, false)).await;
+        assert_eq!(status, 201);
+    }
+    renew(&served, json!({"claims": ["lost"]})).await;
+    renew(&served, json!({"abandon": ["crossed", "lost"]})).await;
+    drop(stream);
+    let end = until_state(&served, "crossed", "expired").await;
+    assert_eq!(end["reason"], "stream-closed");
+    assert_eq!(get(&served, "/v1/claims/lost").await["state"], "granted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_a_cut_stream_a_grant_goes_to_the_repeated_request_or_is_released() {
+    for durable in [false, true] {
+        cut_a_stream_with_waiters(durable).await;
+    }
+}
+
+async fn cut_a_stream_with_waiters(durable: bool) {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;
     let headers = format!("{EVENTS}via: 1.1 proxy\r\n");
@@ -175,11 +199,11 @@ async fn after_a_cut_stream_a_grant_goes_to_the_repeated_request_or_is_released(
     let mut stream = open(&served, "k").await;
     for lock in ["repeated", "gone"] {
         occupy(&served, lock).await;
-        begin_wait(&served, "cut", &format!("w-{lock}"), &waiter(lock, false)).await;
+        begin_wait(&served, "cut", &format!("w-{lock}"), &waiter(lock, durable)).await;
         until_queued(&served, lock, 1).await;
     }
     // The repetition comes first here, so that the test does not race the timeout.
-    begin_wait(&served, "k", "w-repeated", &waiter("repeated", false)).await;
+    begin_wait(&served, "k", "w-repeated", &waiter("repeated", durable)).await;
     drop(cut);
     while served
         .send("POST", "/v1/clients/cut/renew", "{}")

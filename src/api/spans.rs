@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderName, Method, Uri};
 use axum::response::Response;
 use opentelemetry::propagation::Extractor;
 
@@ -104,7 +104,7 @@ impl RequestTrace {
             }
             _ => return,
         };
-        set_status(span, status);
+        set_status(span, status.as_u16());
         if has_lost_claims() {
             span.set_attribute("error.type", ProblemCode::ClaimLost.as_str());
             span.set_error(ProblemCode::ClaimLost.as_str());
@@ -112,15 +112,15 @@ impl RequestTrace {
     }
 
     /// For a claim whose response goes to the client's stream.
-    pub(super) fn record_outcome(&self, status: StatusCode) {
+    pub(super) fn record_outcome(&self, status: u16) {
         set_status(&self.span, status);
     }
 }
 
-fn set_status(span: &SpanHandle, status: StatusCode) {
-    span.set_integer("http.response.status_code", status.as_u16());
-    if status.is_server_error() {
-        span.set_attribute("error.type", status.as_str().to_owned());
+fn set_status(span: &SpanHandle, status: u16) {
+    span.set_integer("http.response.status_code", status);
+    if status >= 500 {
+        span.set_attribute("error.type", status.to_string());
         span.set_error("");
     }
 }

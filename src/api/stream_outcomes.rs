@@ -4,7 +4,6 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use axum::http::{Method, StatusCode};
 use axum::response::sse::Event;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
@@ -13,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client_streams::StreamClient;
 use crate::context::AppState;
-use crate::metrics::count_request;
 use crate::middleware::{DeferredStatus, panic_problem};
 use crate::requests::prefer::OUTCOME_APPLIED;
 use crate::responses::decisions::{decision_response, outcome_event};
 use crate::spans::RequestTrace;
 use sidelock_config::limits;
+use sidelock_http::json::ACCEPTED;
 use sidelock_platform::clock::{BootClock, Clock};
 use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
 use sidelock_sidecar::service::{ClaimAnswer, ClaimError, Unavailable};
@@ -160,13 +159,14 @@ impl OutcomeRequest {
         let (request_id, trace_id) = (self.request_id.as_str(), &self.trace.trace_id);
         let (status, event) = outcome_event(request_id, &self.claim_id, &decided, trace_id);
         self.trace.record_outcome(status);
-        count_request(self.state.sidecar.metrics(), ROUTE, &Method::PUT, status);
+        let metrics = self.state.sidecar.metrics();
+        metrics.record_request(ROUTE, "PUT", status);
         event
     }
 }
 
 fn accepted() -> Response {
-    let mut response = (StatusCode::ACCEPTED, [OUTCOME_APPLIED]).into_response();
+    let mut response = (ACCEPTED, [OUTCOME_APPLIED]).into_response();
     response.extensions_mut().insert(DeferredStatus);
     response
 }

@@ -1,6 +1,6 @@
 //! The response about one claim: as an HTTP response, or as an event on the client's stream.
 
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use axum::response::sse::Event;
 use serde::Serialize;
@@ -26,7 +26,7 @@ struct OutcomeBody<'a, B> {
 pub(crate) fn decision_response(answer: &ClaimAnswer) -> Response {
     let (status, view) = status_and_view(answer);
     let mut response = claim_response(view);
-    *response.status_mut() = status;
+    *response.status_mut() = status.try_into().expect("it was a status");
     response
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn outcome_event(
     claim_id: &ClaimId,
     decision: &Result<ClaimAnswer, Problem>,
     trace_id: &str,
-) -> (StatusCode, Event) {
+) -> (u16, Event) {
     match decision {
         Ok(answer) => {
             let (status, view) = status_and_view(answer);
@@ -45,25 +45,25 @@ pub(crate) fn outcome_event(
         Err(problem) => {
             let path = format!("/v1/claims/{claim_id}");
             let body = problem.body(&path, trace_id);
-            outcome(request_id, problem.code().status(), body)
+            outcome(request_id, problem.code().status().as_u16(), body)
         }
     }
 }
 
-fn outcome(request_id: &str, status: StatusCode, body: impl Serialize) -> (StatusCode, Event) {
+fn outcome(request_id: &str, status: u16, body: impl Serialize) -> (u16, Event) {
     let outcome = OutcomeBody {
         request_id,
-        status: status.as_u16(),
+        status,
         body,
     };
     (status, json_event("outcome", &outcome))
 }
 
-fn status_and_view(answer: &ClaimAnswer) -> (StatusCode, &ClaimView) {
+fn status_and_view(answer: &ClaimAnswer) -> (u16, &ClaimView) {
     match answer {
-        ClaimAnswer::Granted(view) => (CREATED, view),
-        ClaimAnswer::AlreadyGranted(view) => (OK, view),
-        ClaimAnswer::Queued(view) => (ACCEPTED, view),
+        ClaimAnswer::Granted(view) => (CREATED.as_u16(), view),
+        ClaimAnswer::AlreadyGranted(view) => (OK.as_u16(), view),
+        ClaimAnswer::Queued(view) => (ACCEPTED.as_u16(), view),
     }
 }
 

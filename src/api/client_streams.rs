@@ -50,7 +50,7 @@ pub(crate) struct StreamClient {
 struct ClientClaim {
     /// `None` if the client has abandoned the claim. The entry stays, so that a late renewal does not bind it again.
     binding: Option<ClaimBinding>,
-    /// Whether the client has shown that it knows of the grant.
+    /// Whether a renewal of this client has named the claim.
     was_renewed: bool,
     /// Dropping this stops the task that waits for the end of the claim.
     _watch: oneshot::Sender<()>,
@@ -208,8 +208,8 @@ impl StreamClient {
         self.remove_entry(id)?.binding
     }
 
-    /// Unbinds all claims. A grant that has crossed the cancellation of its wait is abandoned, but no work runs under it. So it
-    /// ends like a bound claim, because a process that exits may not get its `DELETE` out.
+    /// Unbinds all claims. If the app has closed the stream, an abandoned claim that it never renewed ends too. Its grant may
+    /// have raced with the cancellation of its wait, and a process that exits may not get its `DELETE` out.
     fn end_stream(&self) {
         let claims = self.claims.lock().take().unwrap_or_default();
         let ends_unused = self.reads_outcomes && self.connection.is_closed_by_app();

@@ -27,7 +27,8 @@ use sidelock_views::problem::{Problem, ProblemCode};
 
 /// The task of a wait, with the futures of the request or with its outcome.
 const WAIT_BYTES: usize = 5 * 1024;
-/// The further waiters for a lock leave this part of the budget to other locks, which their holder may need before it releases.
+/// A client's second and later waits for a lock must leave this part of the budget free. The lock's holder may need another
+/// lock before it releases.
 const LEFT_TO_OTHER_LOCKS_DIVISOR: usize = 8;
 
 const ROUTE: &str = "/v1/claims/{claim_id}";
@@ -66,7 +67,7 @@ impl OutcomeRequest {
         Ok(accepted())
     }
 
-    /// A package closes a connection on which it gets `overloaded`, so a crowd gets its refusals on the stream.
+    /// A package closes a connection on which it gets `overloaded`, so a client with many waiters gets it on the stream.
     fn refuse_at_once(&self, error: ClaimError) -> Result<Response, Problem> {
         let problem = self.refuse(error);
         let Some(room) = self.client.room().filter(|_| self.waits_ahead() > 0) else {

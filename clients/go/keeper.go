@@ -84,8 +84,8 @@ func (k *keeper) abandon(c *claim) {
 	}
 }
 
-// cancelWait ends the wait of a claim on the stream s. One renewal cancels a thousand waits, long before their DELETEs have had
-// their turns. The waits of a retired stream end when it is closed.
+// cancelWait ends the wait of a claim on the stream s. One renewal cancels a thousand waits, long before their DELETEs have got
+// slots. The waits of a retired stream end when it is closed.
 func (k *keeper) cancelWait(c *claim, s *stream) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()

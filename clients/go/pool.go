@@ -20,27 +20,27 @@ const (
 	cleanupMax  = time.Minute // how long the client tries to delete a claim in the background
 )
 
-// connectionLimit lets the requests of one kind take turns, in order. No request waits for a lock during its turn.
+// connectionLimit gives slots to the requests of one kind, in order. No request waits for a lock while it has a slot.
 type connectionLimit struct {
-	turns      chan struct{} // a semaphore
+	slots      chan struct{} // a semaphore
 	answeredAt atomic.Pointer[time.Time]
 }
 
 func newConnectionLimit(connectionsMax int) *connectionLimit {
-	return &connectionLimit{turns: make(chan struct{}, max(min(connectionsMax, fileLimit()/4), 1))}
+	return &connectionLimit{slots: make(chan struct{}, max(min(connectionsMax, fileLimit()/4), 1))}
 }
 
-// enter waits for a turn, and returns false if ctx ends first. limit is the timeout of ctx, or nil.
+// enter waits for a slot, and returns false if ctx ends first. limit is the timeout of ctx, or nil.
 func (l *connectionLimit) enter(ctx context.Context, limit *timeout) bool {
 	select {
-	case l.turns <- struct{}{}:
+	case l.slots <- struct{}{}:
 		return true
 	default:
 	}
 	limit.setQueue(l)
 	defer limit.setQueue(nil)
 	select {
-	case l.turns <- struct{}{}:
+	case l.slots <- struct{}{}:
 		return true
 	case <-ctx.Done():
 		return false
@@ -56,12 +56,12 @@ func (l *connectionLimit) leave(err error) {
 	l.pass()
 }
 
-// pass ends a turn without a response.
-func (l *connectionLimit) pass() { <-l.turns }
+// pass frees a slot without a response.
+func (l *connectionLimit) pass() { <-l.slots }
 
 // limitedPool has a limit for each kind of request that comes in bursts, so that a holder never waits behind new claims.
 type limitedPool struct {
-	sidecar                     *sidecar // its connections are only for requests that have a turn
+	sidecar                     *sidecar // its connections are only for requests that have a slot
 	claims, deadlines, releases *connectionLimit
 	cleanups                    chan struct{} // a semaphore
 }
@@ -74,8 +74,8 @@ func newLimitedPool(s *sidecar) *limitedPool {
 		releases:  newConnectionLimit(releaseConnectionsMax),
 		cleanups:  make(chan struct{}, cleanupsMax),
 	}
-	// The turns alone do not bound the files: a dial goes on when its request has got another connection.
-	p.sidecar.transport.MaxConnsPerHost = cap(p.claims.turns) + cap(p.deadlines.turns) + cap(p.releases.turns)
+	// The slots alone do not bound the files: a dial goes on when its request has got another connection.
+	p.sidecar.transport.MaxConnsPerHost = cap(p.claims.slots) + cap(p.deadlines.slots) + cap(p.releases.slots)
 	return p
 }
 

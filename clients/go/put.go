@@ -25,7 +25,7 @@ func (a *acquisition) send(ctx context.Context) (granted claimState, status int,
 }
 
 func (a *acquisition) sendOnStream(ctx context.Context, granted *claimState) (status int, err error) {
-	// The turn comes first, because the stream may break while the call waits for it.
+	// The slot comes first, because the stream may break while the call waits for it.
 	pool := a.keeper.pool
 	if !pool.claims.enter(ctx, a.overdue) {
 		return notSent, context.Cause(ctx)
@@ -45,7 +45,7 @@ func (a *acquisition) sendOnStream(ctx context.Context, granted *claimState) (st
 	id, arrival := s.pending.expect()
 	defer s.pending.forget(id)
 	accepting, limit := withTimeout(ctx, acceptMax, context.DeadlineExceeded)
-	preferences := "stream-outcome=" + id + ", claim-connections=" + strconv.Itoa(cap(pool.claims.turns))
+	preferences := "stream-outcome=" + id + ", claim-connections=" + strconv.Itoa(cap(pool.claims.slots))
 	status, err = a.put(accepting, pool.sidecar, query, preferences, granted)
 	limit.stop()
 	if !a.keeper.isCurrent(s) {

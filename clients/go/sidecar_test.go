@@ -21,8 +21,8 @@ func TestOnlyASilentSidecarUsesUpTheTimeoutOfAQueuedRequest(t *testing.T) {
 		if isAnswering {
 			time.AfterFunc(2*readGrace, limit.pass)
 		}
-		if hasTurn := limit.enter(ctx, timeout); hasTurn != isAnswering {
-			t.Errorf("answers: %v, turn: %v", isAnswering, hasTurn)
+		if hasSlot := limit.enter(ctx, timeout); hasSlot != isAnswering {
+			t.Errorf("answers: %v, slot: %v", isAnswering, hasSlot)
 		}
 	}
 }

@@ -20,7 +20,7 @@ type timeout struct {
 	timer     *time.Timer
 	end       time.Time
 	isInGrace bool
-	queuedIn  *connectionLimit // set while the request waits for its turn
+	queuedIn  *connectionLimit // set while the request waits for a slot
 }
 
 // withTimeout is like context.WithTimeoutCause. The caller calls stop.
@@ -57,7 +57,7 @@ func (t *timeout) check() {
 	}
 }
 
-// setQueue gets nil when the request has its turn, or has given up. A nil timeout ignores it.
+// setQueue gets nil when the request has its slot, or has given up. A nil timeout ignores it.
 func (t *timeout) setQueue(l *connectionLimit) {
 	if t != nil {
 		t.mutex.Lock()

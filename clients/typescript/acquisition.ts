@@ -127,7 +127,7 @@ export class Acquisition {
         const stream = renewer.stream ?? (await unlessAborted(renewer.open(), signal));
         // The sidecar refuses the preference for a claim with `queue`.
         if (stream.sendsOutcomes && !this.#fields.queue) expected = { stream, requestId: stream.expect() };
-        else if (this.#waitMs > 0) return [stream, undefined]; // this request blocks, so it must not occupy a turn
+        else if (this.#waitMs > 0) return [stream, undefined]; // this request blocks, so it must not occupy a slot
         return [stream, await this.#put(stream, Math.min(timeoutMs, ACCEPT_MAX_MS), expected?.requestId)];
       });
       if (!reply) return await this.#put(stream, this.#timeoutMs);

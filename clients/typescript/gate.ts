@@ -2,7 +2,7 @@
 import { monotonic } from "./clock.js";
 import { type Bounds, GRACE_MS, watch } from "./watch.js";
 
-/** Requests take turns in the order of their arrival. */
+/** Requests get slots in the order of their arrival. */
 export class Gate {
   readonly #url: string;
   readonly #limit: () => number;
@@ -20,13 +20,13 @@ export class Gate {
   }
 
   /**
-   * Calls `send` in its turn, with the rest of the timeout. Only a silent sidecar uses that time up, not a long queue. Without a
+   * Calls `send` in a slot, with the rest of the timeout. Only a silent sidecar uses that time up, not a long queue. Without a
    * queue, `send` begins before this returns.
    */
   async pass<T>(bounds: Bounds, send: (timeoutMs: number) => Promise<T>): Promise<T> {
     let { timeoutMs } = bounds;
     if (!this.#queue.size && this.#inside < this.#limit()) this.#inside += 1;
-    else timeoutMs = await this.#turn(bounds);
+    else timeoutMs = await this.#waitForSlot(bounds);
     try {
       const result = await send(timeoutMs);
       this.#answeredAt = monotonic();
@@ -38,7 +38,7 @@ export class Gate {
   }
 
   /** Resolves with the rest of the timeout. */
-  #turn({ timeoutMs, signal }: Bounds): Promise<number> {
+  #waitForSlot({ timeoutMs, signal }: Bounds): Promise<number> {
     const entered = monotonic();
     const leftMs = () => Math.round(Math.max(entered, this.#answeredAt) + timeoutMs - monotonic());
     return new Promise((resolve, reject) => {

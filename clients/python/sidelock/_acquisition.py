@@ -8,6 +8,7 @@ from ._address import dev_server_uses
 from ._claim import Claim
 from ._clock import monotonic
 from ._connection import Json
+from ._connection_limit import connections_max
 from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, NoAnswer, is_not_found
 from ._io import IO, Interruptible
@@ -15,7 +16,6 @@ from ._link import Link
 from ._options import with_option_names
 from ._outage import FINAL_CODES, Outage, is_outage
 from ._outcomes import Outcome
-from ._turns import connections_max
 
 WAIT_MS_MAX = 3_600_000  # of one request; the client times a longer wait itself
 
@@ -103,7 +103,7 @@ class Acquisition:
         """The response to the claim, from the request itself or from the stream."""
         outcome = None
         try:
-            async with self._link.pool.turns.take("claim", self._io, self._timeout()) as left:
+            async with self._link.pool.limit.take("claim", self._io, self._timeout()) as left:
                 stream = await self._link.keeper.streams.current(self._io)
                 self.claim.client_id, query = stream.client_id, f"?client={stream.client_id}"
                 # The stream's reader does not run while the interpreter shuts down.
@@ -138,7 +138,7 @@ class Acquisition:
     async def _refresh_deadline(self) -> None:
         """A full sidecar of 0.5.0 admits a renewal, but no read. The renewal of a durable claim waits for disks, so it comes second."""
         claim, pool, path = self.claim, self._link.pool, f"/v1/claims/{self.claim.id}"
-        async with pool.turns.take("deadline", self._io, ANSWER_MAX):
+        async with pool.limit.take("deadline", self._io, ANSWER_MAX):
             if claim.durable:
                 try:
                     claim.accept(asked := monotonic(), await pool.request(self._io, "GET", path))

@@ -6,13 +6,13 @@ import urllib.parse
 
 from ._clock import monotonic
 from ._connection import Connection, Json, connect
+from ._connection_limit import ConnectionLimit
 from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, error_of, is_from_app, is_out_of_files, no_answer, no_stream
 from ._io import IO
 from ._sidecar import Sidecar
-from ._turns import Turns
 
-IDLE_MAX = 64  # connections, unless requests wait for their turn
+IDLE_MAX = 64  # connections, unless requests wait for a slot
 
 
 class Pool:
@@ -20,7 +20,7 @@ class Pool:
 
     def __init__(self, sidecar: Sidecar) -> None:
         self._sidecar, self._process = sidecar, os.getpid()
-        self.url, self.turns = sidecar.url, Turns(sidecar.url)
+        self.url, self.limit = sidecar.url, ConnectionLimit(sidecar.url)
         place = urllib.parse.urlsplit(sidecar.url)
         self._headers = f"Host: {place.netloc or 'localhost'}\r\n"
         if place.scheme == "https":  # a TLS tunnel adds no header, and the sidecar would take a cut stream for our death
@@ -68,7 +68,7 @@ class Pool:
             raise no_answer(self._sidecar.url, error) from error
 
     async def delete(self, io: IO, path: str, headers: str, timeout: float = ANSWER_MAX) -> None:
-        async with self.turns.take("release", io, timeout) as left:
+        async with self.limit.take("release", io, timeout) as left:
             await self.request(io, "DELETE", path, timeout=left, headers=headers)
 
     async def insist_on_delete(self, io: IO, path: str, headers: str) -> None:
@@ -127,7 +127,7 @@ class Pool:
         error = error_of(status, body) if status >= 300 else None
         # A full sidecar has only a few connections left for holders, and a refused one would occupy one of them.
         is_refused = error and error.code == "overloaded"
-        has_room = (len(idle) < IDLE_MAX or len(idle) < len(self.turns.queued)) if idle is self._idle else not idle
+        has_room = (len(idle) < IDLE_MAX or len(idle) < len(self.limit.queued)) if idle is self._idle else not idle
         if connection.reusable and not is_refused and has_room and generation == self._generation:
             idle.append(connection)
         else:

@@ -14,7 +14,7 @@ static FILES_MAX: LazyLock<usize> = LazyLock::new(|| open_files::limit().unwrap_
 
 #[derive(Debug)]
 pub(crate) struct ConnectionLimit {
-    turns: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     size: usize,
 }
 
@@ -22,7 +22,7 @@ impl ConnectionLimit {
     /// Allows a quarter of the process's files, but at most `size_max`.
     pub(crate) fn new(size_max: usize) -> Self {
         let size = (*FILES_MAX / 4).clamp(1, size_max);
-        Self { turns: Arc::new(Semaphore::new(size)), size }
+        Self { slots: Arc::new(Semaphore::new(size)), size }
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -30,24 +30,24 @@ impl ConnectionLimit {
     }
 
     pub(crate) fn is_reached(&self) -> bool {
-        self.turns.available_permits() == 0
+        self.slots.available_permits() == 0
     }
 
     /// Runs requests in their order of arrival. Dropping the future drops the request.
     ///
-    /// An app may stop polling its calls, as in the body of a loop over `FuturesUnordered`, and these must not keep all turns.
-    /// So only half of the turns run in the caller's task, which is faster, and the others in tasks of their own.
+    /// An app may stop polling its calls, as in the body of a loop over `FuturesUnordered`, and these must not keep all slots.
+    /// So only half of the slots are used in the caller's task, which is faster, and the others in tasks of their own.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         request: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, LockError> {
-        let turn = self.turns.try_acquire().ok().filter(|_| self.turns.available_permits() > self.size / 2);
-        if let Some(_turn) = turn {
+        let slot = self.slots.try_acquire().ok().filter(|_| self.slots.available_permits() > self.size / 2);
+        if let Some(_slot) = slot {
             return Ok(request.await);
         }
-        let (turns, mut task) = (self.turns.clone(), JoinSet::new());
+        let (slots, mut task) = (self.slots.clone(), JoinSet::new());
         task.spawn(async move {
-            let _turn = turns.acquire().await;
+            let _slot = slots.acquire().await;
             request.await
         });
         task.join_next().await.and_then(Result::ok).ok_or_else(LockError::runtime_ended)

@@ -62,7 +62,7 @@ impl Pool {
         }
     }
 
-    /// While requests wait for their turns, every connection is about to be used again.
+    /// While requests wait for slots, every connection is about to be used again.
     pub(crate) fn keep(&self, connection: Connection) {
         let mut idle = locked(&self.idle);
         idle.push(connection);
@@ -93,14 +93,14 @@ impl Pool {
         in_time(self.exchange(target, "", body)).await
     }
 
-    /// Sends a `DELETE` when its turn comes. Each of the headers ends with CRLF.
+    /// Sends a `DELETE` when it has a slot. Each of the headers ends with CRLF.
     pub(crate) async fn release(self: &Arc<Self>, target: String, headers: &'static str) -> Result<(), LockError> {
         let pool = self.clone();
         let request = async move { pool.exchange(&target, headers, None).await };
         in_time(async { self.releases.run(Box::pin(request)).await?.map(drop) }).await
     }
 
-    /// Asks for the deadline of a grant when its turn comes. Also returns when the request was sent.
+    /// Asks for the deadline of a grant when it has a slot. Also returns when the request was sent.
     pub(crate) async fn ask_deadline(
         self: &Arc<Self>,
         target: String,

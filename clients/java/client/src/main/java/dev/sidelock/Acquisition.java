@@ -8,7 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
 /**
- * One call for a lock. However it ends, the caller has the lock or nobody has. Each attempt has the steps {@link #takeTurn},
+ * One call for a lock. However it ends, the caller has the lock or nobody has. Each attempt has the steps {@link #takeSlot},
  * {@link #connect}, {@link #send}, {@link #readResponse} and {@link #receive}, so that a {@link PendingLock} can wait between them
  * without a thread.
  */
@@ -44,7 +44,7 @@ final class Acquisition {
     /** The present wait between two steps, or the last one. */
     private volatile CompletableFuture<Void> waiting;
     /** Null unless the call queues for a connection, or has one of the limited ones. */
-    private CompletableFuture<Void> turn;
+    private CompletableFuture<Void> slot;
     private volatile boolean isQueued;
     /** The last response to another claim while this call was queued, or the beginning of the call. */
     private volatile long queueMovedAt = began;
@@ -101,7 +101,7 @@ final class Acquisition {
         Lock lock = null;
         try {
             while (true) {
-                Threads.await(takeTurn());
+                Threads.await(takeSlot());
                 Threads.await(connect());
                 send();
                 Threads.await(readResponse());
@@ -115,23 +115,23 @@ final class Acquisition {
     }
 
     /** Begins an attempt. The result completes when {@link #connect} can follow. */
-    CompletableFuture<?> takeTurn() {
+    CompletableFuture<?> takeSlot() {
         answer = null;
-        turn = keeper.sidecar.claims.enter();
-        isQueued = !turn.isDone();
+        slot = keeper.sidecar.claims.enter();
+        isQueued = !slot.isDone();
         hasWaited |= isQueued;
-        return until(turn);
+        return until(slot);
     }
 
-    private void endTurn() {
-        if (turn != null) keeper.sidecar.claims.leave(turn, answer != null && answer.isResponse());
-        turn = null;
+    private void freeSlot() {
+        if (slot != null) keeper.sidecar.claims.leave(slot, answer != null && answer.isResponse());
+        slot = null;
     }
 
     /** The result completes when {@link #send} can follow. */
     CompletableFuture<?> connect() {
         failIfTestHasEnded();
-        if (!turn.isDone()) throw timeout();
+        if (!slot.isDone()) throw timeout();
         queueMovedAt = queueMovedAt();
         isQueued = false;
         if (claim != null && claim.isLost()) giveClaimBack();
@@ -160,7 +160,7 @@ final class Acquisition {
                 put(path, prefer, Math.min(nanosLeft(), ACCEPT_MAX.toNanos()));
                 mayWaitOnStream = true;
             } else {
-                if (waitMs > 0) endTurn(); // the request blocks, and must not hold up the holder's further claims
+                if (waitMs > 0) freeSlot(); // the request blocks, and must not hold up the holder's further claims
                 put(path, "", nanosLeft());
             }
         } catch (LockException error) {
@@ -184,7 +184,7 @@ final class Acquisition {
             if (exchange != null) answer = exchange.answer();
         } finally {
             exchange = null;
-            endTurn();
+            freeSlot();
         }
         return outcome != null && answer.status() == 202 ? until(outcome) : CompletableFuture.completedFuture(null);
     }
@@ -307,7 +307,7 @@ final class Acquisition {
     /** Ends the attempt, and undoes a claim that the caller does not get. */
     CompletableFuture<Void> giveBack() {
         hangUp();
-        endTurn();
+        freeSlot();
         if (outcome != null) stopExpectingOutcome();
         return giveClaimBack();
     }

@@ -4,7 +4,7 @@ import java.util.LinkedHashSet;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
-/** Lets one kind of request take turns, in order, on a limited number of connections. No request waits for a lock in its turn. */
+/** Limits the connections of one kind of request, and gives out slots in order. No request waits for a lock while it has a slot. */
 final class ConnectionLimit {
     /** Each kind leaves the other files to the app and to the other kinds. */
     private static final int SHARE_OF_FILES = Math.max(OpenFiles.limit() / 4, 1);
@@ -16,27 +16,27 @@ final class ConnectionLimit {
 
     ConnectionLimit(int connectionsMax) { free = size = Math.min(connectionsMax, SHARE_OF_FILES); }
 
-    /** Returns a turn, which completes when the request may be sent. Its callbacks must not block. Call {@link #leave} in any case. */
+    /** Returns a slot, which completes when the request may be sent. Its callbacks must not block. Call {@link #leave} in any case. */
     synchronized CompletableFuture<Void> enter() {
-        var turn = new CompletableFuture<Void>();
+        var slot = new CompletableFuture<Void>();
         if (free == 0) {
-            queued.add(turn);
+            queued.add(slot);
         } else {
             free--;
-            turn.complete(null);
+            slot.complete(null);
         }
-        return turn;
+        return slot;
     }
 
-    /** Call it once for each turn, whether or not that has come. */
-    void leave(CompletableFuture<Void> turn, boolean wasAnswered) {
+    /** Call it once for each slot, whether or not it has completed. */
+    void leave(CompletableFuture<Void> slot, boolean wasAnswered) {
         if (wasAnswered) answeredAt = System.nanoTime();
-        var next = passOn(turn);
+        var next = passOn(slot);
         if (next != null) next.complete(null);
     }
 
-    private synchronized CompletableFuture<Void> passOn(CompletableFuture<Void> turn) {
-        if (queued.remove(turn)) return null;
+    private synchronized CompletableFuture<Void> passOn(CompletableFuture<Void> slot) {
+        if (queued.remove(slot)) return null;
         if (queued.isEmpty()) {
             free++;
             return null;

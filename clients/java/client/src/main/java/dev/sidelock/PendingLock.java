@@ -34,9 +34,9 @@ final class PendingLock {
     /** Unless the hook returns null, the grant is given back. A new claim begins when the hook's future completes. */
     void askBeforeGrant(Supplier<CompletableFuture<Void>> hook) { onGrant = hook; }
 
-    void start() { run(this::takeTurn); }
+    void start() { run(this::takeSlot); }
 
-    private void takeTurn() { next(acquisition.takeTurn(), this::connect, keeper.senders); }
+    private void takeSlot() { next(acquisition.takeSlot(), this::connect, keeper.senders); }
 
     private void connect() throws InterruptedException { continueAfter(acquisition.connect(), this::send, keeper.senders); }
 
@@ -50,7 +50,7 @@ final class PendingLock {
     private void receive() throws InterruptedException {
         var lock = acquisition.receive();
         if (lock == null) {
-            Threads.completeAfter(next(new CompletableFuture<>(), this::takeTurn), acquisition.pause().toNanos());
+            Threads.completeAfter(next(new CompletableFuture<>(), this::takeSlot), acquisition.pause().toNanos());
             return;
         }
         var pause = onGrant.get();
@@ -67,7 +67,7 @@ final class PendingLock {
 
     private void restart() {
         acquisition.restartWait();
-        takeTurn();
+        takeSlot();
     }
 
     /** Like {@link #next}, on one of these threads. Saves the change of threads if the event is over. */

@@ -55,15 +55,15 @@ final class Sidecar {
         return answer.orThrow();
     }
 
-    /** The request gets the time that is left when its turn comes. */
-    private static <T> T inTurn(ConnectionLimit limit, Duration patience, TimedCall<T> request) throws InterruptedException {
+    /** The request gets the time that is left when it has a slot. */
+    private static <T> T inSlot(ConnectionLimit limit, Duration patience, TimedCall<T> request) throws InterruptedException {
         long entered = System.nanoTime();
         LongSupplier nanosLeft = () -> patience.toNanos() - (System.nanoTime() - entered) + Math.max(limit.answeredAt() - entered, 0);
-        var turn = limit.enter();
+        var slot = limit.enter();
         boolean wasAnswered = false;
         try {
-            Threads.await(TimeLimit.until(turn, nanosLeft));
-            if (!turn.isDone()) throw LockException.silent();
+            Threads.await(TimeLimit.until(slot, nanosLeft));
+            if (!slot.isDone()) throw LockException.silent();
             var result = request.run(nanosLeft.getAsLong());
             wasAnswered = true;
             return result;
@@ -71,7 +71,7 @@ final class Sidecar {
             wasAnswered = !error.isUnreachable();
             throw error;
         } finally {
-            limit.leave(turn, wasAnswered);
+            limit.leave(slot, wasAnswered);
         }
     }
 
@@ -81,17 +81,17 @@ final class Sidecar {
 
     /** Gives the lock of a claim back. An interrupt does not stop it: it is short, and has to arrive. */
     void release(String path, String headers, Duration patience) {
-        Threads.uninterruptibly(() -> retry(patience, () -> inTurn(releases, patience, left -> ask("DELETE", path, headers, "", left))));
+        Threads.uninterruptibly(() -> retry(patience, () -> inSlot(releases, patience, left -> ask("DELETE", path, headers, "", left))));
     }
 
     /** Shows a claim that was just granted. Throws if it does not hold its lock. */
     Claim showGrant(String id) throws InterruptedException {
-        return inTurn(deadlines, ANSWER_MAX, left -> holding("GET", claimPath(id), "", left));
+        return inSlot(deadlines, ANSWER_MAX, left -> holding("GET", claimPath(id), "", left));
     }
 
     /** Like {@link #showGrant}, but starts the lease anew. */
     Claim renewGrant(String id) throws InterruptedException {
-        return inTurn(deadlines, ANSWER_MAX, left -> holding("POST", claimPath(id) + "/renew", "{}", left));
+        return inSlot(deadlines, ANSWER_MAX, left -> holding("POST", claimPath(id) + "/renew", "{}", left));
     }
 
     /** Renews a claim for a time from now; null means for as long as before. */

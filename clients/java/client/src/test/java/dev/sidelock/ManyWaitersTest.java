@@ -24,13 +24,13 @@ import org.junit.jupiter.api.io.TempDir;
 class ManyWaitersTest {
     private static final int FILES_MAX = 256;
 
-    @Test void requests_take_turns_in_order() {
+    @Test void requests_get_slots_in_order() {
         var limit = new ConnectionLimit(2);
-        var turns = Stream.generate(limit::enter).limit(5).toList();
-        limit.leave(turns.get(2), false);
-        limit.leave(turns.get(0), true);
-        assertEquals(List.of(true, true, false, true, false), turns.stream().map(CompletableFuture::isDone).toList());
-        Stream.of(1, 3, 4).forEach(index -> limit.leave(turns.get(index), true));
+        var slots = Stream.generate(limit::enter).limit(5).toList();
+        limit.leave(slots.get(2), false);
+        limit.leave(slots.get(0), true);
+        assertEquals(List.of(true, true, false, true, false), slots.stream().map(CompletableFuture::isDone).toList());
+        Stream.of(1, 3, 4).forEach(index -> limit.leave(slots.get(index), true));
         assertEquals(List.of(true, true, false), Stream.generate(limit::enter).limit(3).map(CompletableFuture::isDone).toList());
     }
 

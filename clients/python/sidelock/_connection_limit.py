@@ -1,4 +1,4 @@
-"""Limits the connections of the requests that come in bursts. No such request waits for a lock, so every turn is short."""
+"""Limits the connections of the requests that come in bursts. No such request waits for a lock, so slots are soon free."""
 
 import asyncio
 import sys
@@ -29,30 +29,30 @@ class _Queue:
         self._queued: OrderedDict[Latch, None] = OrderedDict()
         self.answered_at = 0.0
 
-    def enter(self, turn: Latch) -> None:
-        """Sets `turn`, now or later."""
+    def enter(self, slot: Latch) -> None:
+        """Sets `slot`, now or later."""
         with self._mutex:
-            self._queued[turn] = None
+            self._queued[slot] = None
             self._advance()
 
-    def leave(self, turn: Latch) -> None:
-        """For a turn in any state."""
+    def leave(self, slot: Latch) -> None:
+        """For a slot in any state."""
         with self._mutex:
-            self._running.discard(turn)
-            self._queued.pop(turn, None)
+            self._running.discard(slot)
+            self._queued.pop(slot, None)
             self._advance()
 
     def _advance(self) -> None:
         while self._queued and (not self._running or len(self._running) < connections_max(self._kind)):
             try:
-                turn, _ = self._queued.popitem(last=False)
+                slot, _ = self._queued.popitem(last=False)
             except KeyError:  # a signal handler was faster
                 return
-            self._running.add(turn)
-            turn.set()
+            self._running.add(slot)
+            slot.set()
 
 
-class Turns:
+class ConnectionLimit:
     """Threads share one queue for each kind. Each event loop has its own, so that a blocked loop holds nobody else up."""
 
     def __init__(self, url: str) -> None:
@@ -61,16 +61,16 @@ class Turns:
         self._of_threads: dict[Kind, _Queue] = {}
         self._of_loops: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[Kind, _Queue]] = weakref.WeakKeyDictionary()
 
-    def take(self, kind: Kind, io: IO, timeout: float) -> "Turn":
+    def take(self, kind: Kind, io: IO, timeout: float) -> "Slot":
         queues = self._of_threads if io.blocks else self._of_loops.setdefault(asyncio.get_running_loop(), {})
-        return Turn(self, queues.get(kind) or queues.setdefault(kind, _Queue(kind)), io, timeout)
+        return Slot(self, queues.get(kind) or queues.setdefault(kind, _Queue(kind)), io, timeout)
 
 
-class Turn:
-    """`async with` waits for the turn, and returns what is left of the timeout. Only a silent sidecar uses that time up."""
+class Slot:
+    """`async with` waits for the slot, and returns what is left of the timeout. Only a silent sidecar uses that time up."""
 
-    def __init__(self, turns: Turns, queue: _Queue, io: IO, timeout: float) -> None:
-        self._turns, self._queue, self._io, self._timeout, self._begun = turns, queue, io, timeout, Latch()
+    def __init__(self, limit: ConnectionLimit, queue: _Queue, io: IO, timeout: float) -> None:
+        self._limit, self._queue, self._io, self._timeout, self._begun = limit, queue, io, timeout, Latch()
 
     async def __aenter__(self) -> float:
         try:
@@ -88,14 +88,14 @@ class Turn:
     async def _wait(self) -> float:
         entered = monotonic()
         try:
-            self._turns.queued.add(self._begun)
+            self._limit.queued.add(self._begun)
             while (left := max(entered, self._queue.answered_at) + self._timeout - monotonic()) > 0:
                 if self._begun.is_set:
                     return left
                 await self._io.wait(self._begun, left)
         finally:
-            self._turns.queued.discard(self._begun)
-        raise no_answer(self._turns.url, TimeoutError("earlier requests have got no response"))
+            self._limit.queued.discard(self._begun)
+        raise no_answer(self._limit.url, TimeoutError("earlier requests have got no response"))
 
 
 def connections_max(kind: Kind) -> int:

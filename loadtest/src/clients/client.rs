@@ -30,6 +30,10 @@ pub enum Protocol {
     Redis,
     /// The same, but all workers share one connection, as with ioredis or Lettuce.
     RedisShared,
+    /// As `Redis`, but a waiter retries after up to 20 ms instead of 10.
+    RedisSlowRetry,
+    /// An advisory lock of a session.
+    Postgres,
     /// The lock recipe with ephemeral sequential nodes.
     Zookeeper,
     /// A session, and KV acquire and release.
@@ -45,7 +49,7 @@ pub enum Protocol {
 pub struct AcquireRequest<'a> {
     pub lock: &'a str,
     pub shape: Shape,
-    /// The client of etcd's gateway ignores the limit.
+    /// The clients of Postgres and of etcd's gateway ignore the limit.
     pub limit: Option<WaitLimit>,
 }
 

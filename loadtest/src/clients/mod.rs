@@ -8,6 +8,7 @@ mod echo;
 mod etcd_gateway;
 mod etcd_grpc;
 pub mod http;
+mod postgres;
 mod redis;
 mod retry_delay;
 pub mod session;
@@ -34,6 +35,8 @@ pub async fn connect(protocol: Protocol, url: &str) -> anyhow::Result<Box<dyn Cl
         Protocol::EtcdGrpc => Box::new(etcd_grpc::EtcdGrpc::connect(url, true).await?),
         Protocol::EtcdGrpcLeaseless => Box::new(etcd_grpc::EtcdGrpc::connect(url, false).await?),
         Protocol::Redis | Protocol::RedisShared => Box::new(redis::Redis::connect(url).await?),
+        Protocol::RedisSlowRetry => Box::new(redis::Redis::connect(url).await?.with_slow_retry()),
+        Protocol::Postgres => Box::new(postgres::Postgres::connect(url).await?),
         Protocol::Zookeeper => Box::new(zookeeper::Zookeeper::connect(url).await?),
         Protocol::Consul => Box::new(consul::Consul::connect(url).await?),
         Protocol::Dapr => Box::new(dapr::Dapr::connect(url).await?),

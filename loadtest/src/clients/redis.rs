@@ -1,12 +1,14 @@
 //! Uses Redis as a lock: `SET NX PX`, and a script that deletes only the holder's own key.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use redis::IntoConnectionInfo;
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
 
 use super::client::{AcquireRequest, Client, Failure, HeldLock, LEASE, unique};
-use super::retry_delay::RetryDelay;
+use super::retry_delay::{PAUSE_MAX, RetryDelay};
 
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 
@@ -15,6 +17,7 @@ const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redi
 pub struct Redis {
     connection: MultiplexedConnection,
     release: redis::Script,
+    pause_max: Duration,
 }
 
 impl Redis {
@@ -29,7 +32,15 @@ impl Redis {
                 .get_multiplexed_async_connection_with_config(&config)
                 .await?,
             release: redis::Script::new(RELEASE),
+            pause_max: PAUSE_MAX,
         })
+    }
+
+    pub fn with_slow_retry(self) -> Self {
+        Self {
+            pause_max: 2 * PAUSE_MAX,
+            ..self
+        }
     }
 }
 
@@ -38,7 +49,7 @@ impl Client for Redis {
     async fn acquire(&mut self, request: AcquireRequest<'_>) -> Result<HeldLock, Failure> {
         let value = unique();
         let lease = u64::try_from(LEASE.as_millis())?;
-        let mut patience = RetryDelay::new(request.limit);
+        let mut patience = RetryDelay::new(request.limit).with_pause_max(self.pause_max);
         loop {
             let set: Option<String> = redis::cmd("SET")
                 .arg(request.lock)

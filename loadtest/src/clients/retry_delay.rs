@@ -8,7 +8,7 @@ use sidelock::platform::clock::{BootClock, Clock, Instant};
 use super::client::{Failure, WAIT, WaitLimit};
 
 /// The longest first pause.
-const PAUSE_MAX: Duration = Duration::from_millis(10);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Waiters with a limit come in thousands, and would use all CPU with short pauses. They back off to a mean of 100 ms,
 /// which is the pause of redis-py.
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
@@ -27,6 +27,10 @@ impl RetryDelay {
             pause_max: PAUSE_MAX,
             backs_off: limit.is_some(),
         }
+    }
+
+    pub(crate) fn with_pause_max(self, pause_max: Duration) -> Self {
+        Self { pause_max, ..self }
     }
 
     /// Waits until the next attempt. Returns an error after the longest wait.

@@ -21,6 +21,9 @@ const SMOKE: [&str; 6] = [
     "fdatasync",
 ];
 
+/// Peers that only single scenarios start.
+const OTHER_PEERS: [&str; 2] = ["postgres", "fdatasync"];
+
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Set of scenarios
@@ -37,7 +40,7 @@ pub struct Args {
     /// The sidelock binary
     #[arg(long, default_value = "bin/sidelock")]
     sidelock: PathBuf,
-    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `new-names`, `steady`, `single`, `distance`, `gray`, `queue`, `goodput` and `burst`
+    /// Another sidelock binary, whose rows take turns with the others in `pairs`, `new-names`, `steady`, `single`, `distance`, `popular`, `gray`, `queue`, `goodput` and `burst`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Folder with the binaries that `peers/install` has built
@@ -124,8 +127,9 @@ fn chosen(args: &Args) -> anyhow::Result<Vec<&'static Scenario>> {
     {
         bail!("there is no scenario {name:?}, only {}", known.join(", "));
     }
-    let peers: Vec<_> = CONTESTANTS.iter().map(|one| one.name).collect();
-    let unknown = |name: &&String| named(name).is_none() && *name != "fdatasync";
+    let peers = CONTESTANTS.iter().map(|one| one.name).chain(OTHER_PEERS);
+    let peers: Vec<_> = peers.collect();
+    let unknown = |name: &&String| named(name).is_none() && !OTHER_PEERS.contains(&name.as_str());
     if let Some(name) = args.peers.iter().find(unknown) {
         bail!("there is no peer {name:?}, only {}", peers.join(", "));
     }

@@ -133,6 +133,7 @@ impl Args {
             limit: None,
             jitter: Duration::ZERO,
             log_grants: !self.lock.is_empty(),
+            log_holds: false,
         })
     }
 }

@@ -14,6 +14,14 @@ pub struct Grant {
     pub waited: Duration,
 }
 
+/// A hold, from the arrival of its grant until its release is sent. Both times count from the start of the run.
+#[derive(Debug, Clone, Copy)]
+pub struct Hold {
+    pub began: Duration,
+    pub ended: Duration,
+    pub waited: Duration,
+}
+
 /// The results of a run.
 #[derive(Debug, Default)]
 pub struct Outcome {
@@ -35,6 +43,7 @@ pub struct Outcome {
     pub local_grants: u64,
     pub seconds: f64,
     pub grants: Vec<Grant>,
+    pub holds: Vec<Hold>,
     /// The number of grants of each URL.
     pub by_url: Vec<u64>,
 }
@@ -57,6 +66,7 @@ impl Outcome {
         self.unserved += other.unserved;
         self.local_grants += other.local_grants;
         self.grants.extend(other.grants);
+        self.holds.extend(other.holds);
         for (all, one) in self.by_url.iter_mut().zip(other.by_url) {
             *all += one;
         }

@@ -25,6 +25,9 @@ pub struct Plan {
     pub limit: Option<WaitLimit>,
     /// Whether each grant is recorded.
     pub log_grants: bool,
+    /// Whether each hold is recorded, even before and after the measured time. A thread then times the hold, because tokio's
+    /// timers turn 1 ms into 2.
+    pub log_holds: bool,
 }
 
 /// When a worker starts the next pair.
@@ -75,6 +78,7 @@ impl Plan {
             hold: Duration::ZERO,
             limit: None,
             log_grants: false,
+            log_holds: false,
         }
     }
 }

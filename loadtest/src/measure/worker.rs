@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 
-use super::outcome::{Grant, Outcome};
+use super::outcome::{Grant, Hold, Outcome};
 use super::plan::{Locks, Pace, Plan, Window};
 use super::schedule::Schedule;
 use crate::clients::{AcquireRequest, Client, Failure, Shape, WaitLimit, unique};
@@ -126,7 +126,9 @@ async fn pair(
         Ok(held) => {
             let acquired_in = BootClock.now().since(begun.due);
             recorder.granted(begun, client.was_granted_locally());
-            if !plan.hold.is_zero() {
+            if plan.log_holds {
+                recorder.hold(plan.hold, acquired_in).await;
+            } else if !plan.hold.is_zero() {
                 tokio::time::sleep(plan.hold).await;
             }
             let requested_at = BootClock.now();
@@ -213,6 +215,18 @@ impl Recorder {
                 waited: now.since(begun.due),
             });
         }
+    }
+
+    async fn hold(&self, length: Duration, waited: Duration) {
+        let began = BootClock.now().since(self.window.start);
+        let sleep = tokio::task::spawn_blocking(move || std::thread::sleep(length));
+        sleep.await.ok();
+        let ended = BootClock.now().since(self.window.start);
+        self.outcome.lock().holds.push(Hold {
+            began,
+            ended,
+            waited,
+        });
     }
 
     /// Returns true if the operation failed.

@@ -96,6 +96,14 @@ pub async fn wait_for(what: &str, mut ask: impl AsyncFnMut() -> bool) -> anyhow:
     Ok(())
 }
 
+/// If the command fails, the error is its standard error, in one line.
+pub fn run_to_end(command: &mut Command) -> anyhow::Result<()> {
+    let output = command.stdin(Stdio::null()).output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), errors.trim().replace('\n', " "));
+    Ok(())
+}
+
 /// The first line of a command's output.
 pub fn first_line(command: &mut Command) -> String {
     let output = command.stdin(Stdio::null()).output();

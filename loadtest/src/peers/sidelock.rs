@@ -17,7 +17,7 @@ use super::cgroup::Cgroup;
 use super::delay_proxy;
 use super::delays::Delays;
 use super::paths::{scratch, scratch_in_memory};
-use super::process::{Process, first_line, free_port, wait_for};
+use super::process::{Process, first_line, free_port, run_to_end, wait_for};
 use super::running_system::{Access, RunningSystem};
 use crate::clients::{Protocol, http};
 use crate::measure::load::Target;
@@ -186,6 +186,14 @@ impl Cluster {
 
     pub fn certificates(&self) -> Option<&Certificates> {
         self.launcher.certificates.as_ref()
+    }
+
+    pub fn apply_policies(&self, yaml: &str) -> anyhow::Result<()> {
+        let file = self.launcher.folder.path().join("policies.yaml");
+        std::fs::write(&file, yaml)?;
+        let mut command = Command::new(self.binary());
+        command.args(["policies", "apply", "--core-url", &self.nodes[0].url()]);
+        run_to_end(command.arg(file))
     }
 
     /// Starts a sidecar and waits for its session.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::raw::Raw;
+use super::raw::{Raw, UNSUPPORTED};
 use super::table::{Case, Spread, Table};
 
 /// The figures of each scenario with their headings. For scenarios that are not listed, all figures are shown.
@@ -169,6 +169,15 @@ const COLUMNS: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
+        "popular",
+        &[
+            ("pairs_per_s", "holds/s"),
+            ("longest_wait_ms", "longest wait ms"),
+            ("local_share", "share of local grants"),
+            ("failed_jobs", "failed jobs"),
+        ],
+    ),
+    (
         "clusters",
         &[
             ("pairs_per_s", "pairs/s"),
@@ -317,6 +326,9 @@ fn scenario_table(table: &Table, scenario: &str) -> String {
         for peer in &case.peers {
             let mut cells = vec![case.name.clone(), peer.name.clone()];
             cells.extend(columns.iter().map(|(figure, _)| cell(peer.figure(figure))));
+            if peer.figure(UNSUPPORTED).is_some() {
+                cells[1].push_str(": not supported");
+            }
             if compares {
                 cells.extend(ratios(table, case, &peer.name));
             }

@@ -154,7 +154,41 @@ const RATIOS: &[Ratio] = &[
     ),
 ];
 
+const WAIT: &str = "longest_wait_ms";
+const PREVIOUS: (&str, &str) = ("baseline-kept", RATE);
+
+#[rustfmt::skip]
+const POPULAR: &[Ratio] = &[
+    Ratio::popular("30 of 32 workers in one pod, holds of 1 ms, times the previous release's", "≥ 3", "30 of 32 in a pod, holds of 1 ms", ("*-kept", RATE), PREVIOUS),
+    Ratio::popular("30 of 32 workers in one pod, holds of 10 ms, times the previous release's", "", "30 of 32 in a pod, holds of 10 ms", ("*-kept", RATE), PREVIOUS),
+    Ratio::popular("1,000 tasks on a new lock, holds of 1 ms, times the delegated rate", "≥ 0.8", "one pod, burst, holds of 1 ms", ("*-kept", RATE), ("*-kept", "delegated_per_s")),
+    Ratio::popular("1,000 tasks on a new lock, holds of 10 ms, times the delegated rate", "≥ 0.8", "one pod, burst, holds of 10 ms", ("*-kept", RATE), ("*-kept", "delegated_per_s")),
+    Ratio::popular("grouped, holds of 1 ms, times the better of Postgres and Redis", "≥ 1.2", "4 pods, holds of 1 ms", ("*-grouped", RATE), ("*-grouped", "single_server_per_s")),
+    Ratio::popular("grouped, holds of 10 ms, times the better of Postgres and Redis", "≥ 1", "4 pods, holds of 10 ms", ("*-grouped", RATE), ("*-grouped", "single_server_per_s")),
+    Ratio::popular("grouped, holds of 1 ms, longest wait, times that in strict order", "≤ 1", "4 pods, holds of 1 ms", ("*-grouped", WAIT), ("*-kept", WAIT)),
+    Ratio::popular("grouped, holds of 10 ms, longest wait, times that in strict order", "≤ 1", "4 pods, holds of 10 ms", ("*-grouped", WAIT), ("*-kept", WAIT)),
+    Ratio::popular("20 pods, holds of 1 ms, times the previous release's", "≥ 0.95", "20 pods, holds of 1 ms", ("*-kept", RATE), PREVIOUS),
+    Ratio::popular("20 pods, holds of 10 ms, times the previous release's", "≥ 0.95", "20 pods, holds of 10 ms", ("*-kept", RATE), PREVIOUS),
+];
+
 impl Ratio {
+    const fn popular(
+        name: &'static str,
+        target: &'static str,
+        case: &'static str,
+        dividend: (&'static str, &'static str),
+        divisor: (&'static str, &'static str),
+    ) -> Self {
+        Self {
+            name,
+            target,
+            scenario: "popular",
+            case,
+            dividend,
+            divisor,
+        }
+    }
+
     const fn entries(name: &'static str, case: &'static str) -> Self {
         Self {
             name,
@@ -193,13 +227,18 @@ impl Ratio {
 
 /// Has only the ratios that were measured. `None` if there are none.
 pub fn markdown(table: &Table) -> Option<String> {
-    let rows = HEADLINE.iter().chain(RATIOS).filter_map(|ratio| {
-        let values = ["sidelock", "baseline"].map(|binary| ratio.of(table, binary));
-        let rounds = values[0].len();
-        let [ours, baseline] = values.map(Spread::of).map(cell);
-        let Ratio { name, target, .. } = ratio;
-        (rounds > 0).then(|| format!("| {name} | {target} | {ours} | {baseline} | {rounds} |\n"))
-    });
+    let rows = HEADLINE
+        .iter()
+        .chain(RATIOS)
+        .chain(POPULAR)
+        .filter_map(|ratio| {
+            let values = ["sidelock", "baseline"].map(|binary| ratio.of(table, binary));
+            let rounds = values[0].len();
+            let [ours, baseline] = values.map(Spread::of).map(cell);
+            let Ratio { name, target, .. } = ratio;
+            (rounds > 0)
+                .then(|| format!("| {name} | {target} | {ours} | {baseline} | {rounds} |\n"))
+        });
     let rows: String = rows.collect();
     let head = "| median of the rounds' ratios | target | sidelock | baseline | rounds |\n|---|---|---|---|---|\n";
     (!rows.is_empty()).then(|| format!("{head}{rows}"))

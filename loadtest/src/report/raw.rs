@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::measure::histogram::Latencies;
 
 pub const FILE: &str = "raw.jsonl";
+/// The figure that marks a run which the peer cannot do.
+pub const UNSUPPORTED: &str = "unsupported";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]

@@ -113,6 +113,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |bench| Box::pin(redis_waking::run(bench)),
     },
     Scenario {
+        name: "popular",
+        about: "one lock with a queue in an ordinary deployment, beside Postgres and Redis",
+        from: Form::Full,
+        run: |bench| Box::pin(distance::popular::run(bench)),
+    },
+    Scenario {
         name: "gray",
         about: "packet filters, slow disks and full logs, beside etcd",
         from: Form::Full,

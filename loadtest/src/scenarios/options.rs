@@ -23,7 +23,7 @@ pub struct ScenarioOptions {
     /// Numbers of workers in `pairs` and `new-names` [default: by the form]
     #[arg(long, value_delimiter = ',', value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub workers: Vec<usize>,
-    /// Measured seconds of each run in `pairs`, `new-names`, `steady`, `single`, `distance` and the scenarios of contention [default: by the form]
+    /// Measured seconds of each run in `pairs`, `new-names`, `steady`, `single`, `distance`, `popular` and the scenarios of contention [default: by the form]
     #[arg(long, value_parser = positive)]
     run_seconds: Option<f64>,
     /// Kinds of traffic in `footprint` [default: all in the form full, else two]
@@ -47,13 +47,13 @@ pub struct ScenarioOptions {
     /// Offered loads in `goodput`, as multiples of the capacity [default: 0.5,1,2,5,10]
     #[arg(long, value_delimiter = ',', value_parser = positive)]
     pub loads: Vec<f64>,
-    /// Round trip to and between the nodes in `distance` [default: 2]
+    /// Round trip to and between the nodes in `distance` and `popular` [default: 2]
     #[arg(long, value_parser = clap::value_parser!(u64).range(..=100))]
     round_trip_ms: Option<u64>,
-    /// Time that is added to each sync in `distance` [default: 2]
+    /// Time that is added to each sync in `distance` and `popular` [default: 2]
     #[arg(long, value_parser = clap::value_parser!(u64).range(..=100))]
     sync_ms: Option<u64>,
-    /// Run only the cases of `distance` and `gray` whose names contain one of these texts
+    /// Run only the cases of `distance`, `popular` and `gray` whose names contain one of these texts
     #[arg(long, value_delimiter = ',')]
     cases: Vec<String>,
 }

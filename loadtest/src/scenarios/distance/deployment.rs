@@ -4,14 +4,19 @@ use crate::clients::Protocol;
 use crate::measure::load::Target;
 use crate::measure::outcome::Outcome;
 use crate::measure::plan::Plan;
-use crate::peers::etcd;
-use crate::peers::servers::Servers;
+use crate::peers::postgres::Postgres;
+use crate::peers::redis::Redis;
 use crate::peers::sidelock::{Cluster, ClusterUse, Pod, WITH_DELEGATIONS, WITHOUT_DELEGATIONS};
+use crate::peers::{Access, RunningSystem, delay_proxy, etcd};
 use crate::report::raw::Run;
 use crate::scenarios::bench::{Bench, RunLabel, loaded};
 
+pub const DELEGATED: &str = "sidelock-kept";
+pub const BASELINE: &str = "baseline-kept";
 pub const UNDELEGATED: &str = "sidelock";
 pub const ETCD: &str = "etcd-grpc";
+pub const POSTGRES: &str = "postgres";
+pub const REDIS: &str = "redis";
 
 pub struct Deployment {
     pub name: &'static str,
@@ -20,14 +25,18 @@ pub struct Deployment {
 
 pub enum DeployedSystem {
     Sidelock(Vec<Pod>, Box<Cluster>),
-    Etcd(Servers),
+    Other(Box<dyn RunningSystem>, Target),
 }
 
 impl Deployment {
-    pub async fn start_all(bench: &mut Bench) -> anyhow::Result<Vec<Self>> {
+    /// Starts the selected peers among `names`.
+    pub async fn start_all(bench: &mut Bench, names: &[&'static str]) -> anyhow::Result<Vec<Self>> {
         let (binaries, delays) = (bench.systems.binaries().clone(), bench.options.delays());
         let mut all = Vec::new();
-        for one in bench.selected(&["sidelock-kept", "baseline-kept", UNDELEGATED]) {
+        let (ours, others): (Vec<_>, Vec<_>) = names
+            .iter()
+            .partition(|it| [DELEGATED, BASELINE, UNDELEGATED].contains(it));
+        for one in bench.selected(&ours) {
             let baseline = one.baseline_of().and(binaries.baseline.as_ref());
             let cluster =
                 Cluster::start_distant(baseline.unwrap_or(&binaries.sidelock), delays).await?;
@@ -37,16 +46,17 @@ impl Deployment {
                 system: DeployedSystem::Sidelock(Vec::new(), Box::new(cluster)),
             });
         }
-        if bench.is_selected(ETCD) {
-            match etcd::start_distant(&binaries.built, delays).await {
-                Ok(servers) => {
-                    bench.note_version(ETCD, servers.version.clone())?;
-                    all.push(Self {
-                        name: ETCD,
-                        system: DeployedSystem::Etcd(servers),
-                    });
+        for name in others {
+            if !bench.is_selected(name) {
+                continue;
+            }
+            match start_other(bench, name).await {
+                Ok((running, target)) => {
+                    bench.note_version(name, running.version())?;
+                    let system = DeployedSystem::Other(running, target);
+                    all.push(Self { name, system });
                 }
-                Err(error) => bench.note_absent(ETCD, format!("{error:#}"))?,
+                Err(error) => bench.note_absent(name, format!("{error:#}"))?,
             }
         }
         Ok(all)
@@ -92,16 +102,37 @@ impl Deployment {
                 )
                 .await?
             }
-            DeployedSystem::Etcd(servers) => {
-                let target = Target {
-                    protocol: Protocol::EtcdGrpc,
-                    urls: vec![servers.url.clone()],
-                };
-                loaded(label, &target, servers, plan).await?
+            DeployedSystem::Other(running, target) => {
+                loaded(label, target, running.as_ref(), plan).await?
             }
         };
         Ok(with_job_counts(run, &outcome))
     }
+}
+
+async fn start_other(
+    bench: &Bench,
+    name: &str,
+) -> anyhow::Result<(Box<dyn RunningSystem>, Target)> {
+    let (built, delays) = (&bench.systems.binaries().built, bench.options.delays());
+    let (running, protocol): (Box<dyn RunningSystem>, _) = match name {
+        POSTGRES => (Box::new(Postgres::start().await?), Protocol::Postgres),
+        REDIS => (
+            Box::new(Redis::start(false).await?),
+            Protocol::RedisSlowRetry,
+        ),
+        _ => (
+            Box::new(etcd::start_distant(built, delays).await?),
+            Protocol::EtcdGrpc,
+        ),
+    };
+    let url = running.url(Access::Only);
+    // etcd's URL is already that of a proxy.
+    let urls = vec![match name {
+        ETCD => url,
+        _ => delay_proxy::start_for_url(&url, delays.one_way)?,
+    }];
+    Ok((running, Target { protocol, urls }))
 }
 
 pub fn with_job_counts(mut run: Run, outcome: &Outcome) -> Run {

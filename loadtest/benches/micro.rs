@@ -104,6 +104,7 @@ fn acquire(id: &str, lock: &str) -> Operation {
         wait: true,
         metadata: BTreeMap::new(),
         value: None,
+        accepts_turn: false,
     })
 }
 
@@ -113,6 +114,7 @@ fn release(claim: Seq) -> Operation {
         cause: EndCause::Released,
         waited_ms: 0,
         held_ms: 1,
+        keeps_turn: false,
     })
 }
 
@@ -375,7 +377,11 @@ fn with_delegation() -> Bench {
     let block = TokenBlock::new(11, 1 << 40).expect("a block");
     bench.reply(
         seq,
-        OperationReply::Delegated(DelegationGrant { grant, block }),
+        OperationReply::Delegated(DelegationGrant {
+            grant,
+            block,
+            turn: Vec::new(),
+        }),
     );
     bench.release("first");
     bench

@@ -10,13 +10,15 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::command::{Command, DelegationReturn, Operation};
-use sidelock_table::delegation::lifecycle::IDLE_TIMEOUT;
+use sidelock_table::delegation::lifecycle::{BURST_CLAIMS, BURST_MEMORY, IDLE_TIMEOUT};
 use sidelock_table::id::{ClaimRef, LockName, SessionId};
 
 /// So many claims in a row earn a delegation. With two, a fifth of the claims of four equal pods would wait for a recall.
 const CLAIMS_IN_A_ROW: u64 = 3;
 /// After an exclusive claim, shared ones need a longer run, because the next exclusive one has to wait for all their sidecars.
 const SHARED_AFTER_EXCLUSIVE: u64 = 16;
+/// What is left of a higher score after a rest. Two delegations in vain then end the memory of a burst.
+const RESTED_SCORE_MAX: u64 = 4 * BURST_CLAIMS;
 /// Locks in each of the two maps, which take 3 MiB together.
 const LOCKS_MAX: usize = 16_384;
 
@@ -93,7 +95,7 @@ impl DelegationRule {
         session: SessionId,
         wanted: &LockRequest,
     ) -> u64 {
-        let (usage, waiters) = self.usage(now, table, &wanted.name);
+        let (usage, waiters) = self.usage(now, table, &wanted.name, Some(session));
         // Like readers, the users of a semaphore do not disturb each other while permits are left.
         let is_shared = wanted.mode != Mode::Exclusive && table.is_grantable_now(wanted);
         usage.count(Some(session), is_shared, 1);
@@ -110,7 +112,7 @@ impl DelegationRule {
     /// Durable claims, keys and claims of several locks cannot use a delegation.
     fn count_other_claims(&mut self, now: Instant, table: &Table, command: &Command) {
         for name in command.requested_locks() {
-            self.usage(now, table, name).0.count(None, false, 1);
+            self.usage(now, table, name, None).0.count(None, false, 1);
         }
     }
 
@@ -123,9 +125,11 @@ impl DelegationRule {
         returned: &DelegationReturn,
     ) {
         let seq = returned.delegation;
-        let delegation = table.claim(ClaimRef { session, seq });
+        let claim = ClaimRef { session, seq };
+        // The claims of a turn were counted when they joined the queue.
+        let delegation = table.claim(claim).filter(|_| !table.is_turn(claim));
         if let Some(lock) = delegation.and_then(|it| it.locks.first()) {
-            let (usage, waiters) = self.usage(now, table, &lock.name);
+            let (usage, waiters) = self.usage(now, table, &lock.name, Some(session));
             let is_shared = lock.mode != Mode::Exclusive;
             match returned.grant_count {
                 0 if waiters == 0 => usage.count(None, is_shared, 0),
@@ -136,8 +140,14 @@ impl DelegationRule {
         }
     }
 
-    /// Also returns the length of the lock's queue. A lock that has rested starts afresh.
-    fn usage(&mut self, now: Instant, table: &Table, name: &LockName) -> (&mut LockUsage, u64) {
+    /// Also returns the length of the lock's queue. A lock that has rested starts afresh, unless `user` has made a burst before.
+    fn usage(
+        &mut self,
+        now: Instant,
+        table: &Table,
+        name: &LockName,
+        user: Option<SessionId>,
+    ) -> (&mut LockUsage, u64) {
         if self.newer.len() >= LOCKS_MAX {
             self.older = std::mem::take(&mut self.newer);
         }
@@ -151,8 +161,15 @@ impl DelegationRule {
         let earlier = || self.older.get(&hash).copied().unwrap_or(unused);
         let usage = self.newer.entry(hash).or_insert_with(earlier);
         let waiters = table.lock(name).map_or(0, |lock| lock.queue.len());
-        if waiters == 0 && now.since(usage.used_at) >= IDLE_TIMEOUT {
+        let rest = now.since(usage.used_at);
+        if waiters == 0 && rest >= IDLE_TIMEOUT {
+            let is_burst =
+                usage.score >= BURST_CLAIMS && !mutants::is_active(Mutant::BurstForgotten);
+            let (main_user, score) = (usage.main_user, usage.score.min(RESTED_SCORE_MAX));
             *usage = unused;
+            if is_burst && rest < BURST_MEMORY && user == main_user {
+                (usage.main_user, usage.score) = (main_user, score);
+            }
         }
         usage.used_at = now;
         (usage, waiters as u64)

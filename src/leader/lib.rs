@@ -11,5 +11,6 @@ mod slow_recalls;
 mod state;
 pub mod table_quota;
 pub mod table_times;
+mod turn_pauses;
 
 pub use state::{Leader, NextEntry, Role};

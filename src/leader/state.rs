@@ -10,6 +10,7 @@ use crate::proposals::proposal_queue::{EntryContents, ReplyReceiver};
 use crate::slow_recalls::SlowRecalls;
 use crate::table_quota::QuotaSetter;
 use crate::table_times::TableTimes;
+use crate::turn_pauses::TurnPauses;
 use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
 use sidelock_table::command::{Command, GrantHints};
@@ -65,6 +66,7 @@ pub struct Leader {
     hot_locks: HotLocks,
     delegation_pauses: DelegationPauses,
     delegation_rule: DelegationRule,
+    turn_pauses: TurnPauses,
     slow_recalls: SlowRecalls,
     history: HistoryTrimmer,
     quota: QuotaSetter,
@@ -188,7 +190,8 @@ impl Leader {
         // No request of the entry waits for the sweep to reach its locks.
         let freeing = self.free_locks(now, table, proposals.requested_locks());
         let deadlock = proposals.next_deadlock(table, log_index);
-        match proposals.seal(now, table, deadlock, self.hints(now, table), freeing) {
+        let hints = self.hints(now, table, proposals.collected());
+        match proposals.seal(now, table, deadlock, hints, freeing) {
             Some(mut entry) => {
                 // Without the hint, a request that is queued already can still get its delegation.
                 let lacks_hint = !table.has(Feature::PausedDelegations);
@@ -203,13 +206,16 @@ impl Leader {
     }
 
     /// The command that goes before the others in an entry that is proposed now.
-    fn hints(&self, now: Instant, table: &Table) -> Option<Command> {
+    fn hints(&mut self, now: Instant, table: &Table, commands: &[Command]) -> Option<Command> {
         let mut hints = GrantHints::default();
         if table.has(Feature::GrantHints) {
             hints.leaving = self.hot_locks.leaving_waiters(now);
         }
         if table.has(Feature::PausedDelegations) {
             hints.undelegated_prefixes = self.delegation_pauses.prefixes();
+            // For one entry, this also covers longer names. That costs them at most a commit.
+            let without_turns = self.turn_pauses.review(now, table, commands);
+            hints.undelegated_prefixes.extend(without_turns);
         }
         (hints != GrantHints::default()).then_some(Command::Hint(hints))
     }

@@ -210,6 +210,22 @@ mutants! {
     UnearnedDelegation by "sim behind_a_load_balancer_delegations_cost_almost_nothing",
     /// A request for a delegation leaves the queue as early as the waiters ahead of it.
     BatchWithdrawn by "sim a_busy_lock_returns_to_its_rate_after_an_interruption",
+    /// The leader forgets a burst of claims as soon as its lock has rested.
+    BurstForgotten by "sim a_burst_after_a_rest_starts_with_its_delegation",
+    /// A turn takes the later waiters of its sidecar without a policy that allows it.
+    TurnOvertakes by "sim turns_keep_the_order_of_the_queue",
+    /// A turn goes on while a claim of another priority waits.
+    TurnIgnoresPriorities by "rules another_priority_recalls_a_turn_and_prevents_the_next",
+    /// A turn serves all its waiters, however long that takes.
+    EndlessTurn by "sim grouped_waiters_overtake_others_within_the_bounds",
+    /// A turn serves a waiter whose owner has another claim.
+    TurnHidesDeadlock by "lock_manager a_turn_ends_at_a_waiter_whose_owner_has_another_claim",
+    /// The table ends a turn whose first claim was cancelled, although the sidecar uses it.
+    CancellationEndsTurn by "rules a_turn_outlasts_the_cancellation_of_its_first_claim",
+    /// The sidecar uses a turn that it has released.
+    ReleasedTurnUsed by "lock_manager a_turn_that_a_plain_release_ends_is_not_used",
+    /// The leader never pauses the turns of a lock.
+    UselessTurnsGoOn by "sim turns_pause_while_each_holder_is_read",
     /// The sidecar grants a delegated lock after the deadline of its session.
     GrantPastDeadline by "lock_manager past_the_deadline_nothing_is_granted_locally",
     /// The sidecar grants a delegated lock in read-only mode.

@@ -414,6 +414,8 @@ pub enum Operation {
     /// Returns a delegation. Local claims that still hold become plain claims in the same log entry. The first gets the
     /// seq of this operation, each further one the next seq. The session must not use these numbers again.
     ReturnDelegation(DelegationReturn),
+    /// Reports that a waiter of a turn has got the lock. Only a turn's sidecar sends this.
+    HandOverInTurn(TurnHandOver),
     /// Reports that a local claim uses a delegated lock, because another sidecar waits for the answer.
     ReportInUse {
         /// The seq of the delegation.
@@ -476,6 +478,7 @@ impl Operation {
             Self::Acquire(_)
             | Self::AcquireReserved { .. }
             | Self::Delegate { .. }
+            | Self::HandOverInTurn(_)
             | Self::ReportInUse { .. }
             | Self::RefillTokens { .. }
             | Self::ReassignWaiter { .. }
@@ -500,6 +503,23 @@ pub struct Acquire {
     pub metadata: BTreeMap<String, String>,
     /// The value that others can read while the claim holds.
     pub value: Option<Arc<str>>,
+    /// Whether the sidecar can serve the claim in a turn. Needs [`crate::version::Feature::Turns`].
+    pub accepts_turn: bool,
+}
+
+/// The end of a holder in a turn, and the grant to the next waiter. The sidecar has made both already.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TurnHandOver {
+    /// The seq of the delegation.
+    pub turn: Seq,
+    pub turn_age_ms: u64,
+    pub cause: EndCause,
+    pub waited_ms: u64,
+    pub held_ms: u64,
+    /// The seq of the waiter, which ends with this.
+    pub next: Seq,
+    pub next_waited_ms: u64,
+    pub token: Token,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -564,6 +584,9 @@ pub struct Release {
     pub waited_ms: u64,
     /// How long the claim held its locks, as measured by the sidecar.
     pub held_ms: u64,
+    /// The sidecar has seen no grant. If the claim has become a turn meanwhile, the turn stays for its other waiters, and the reply
+    /// is [`crate::reply::OperationReply::Acknowledged`]. Needs [`crate::version::Feature::Turns`].
+    pub keeps_turn: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -656,6 +679,8 @@ pub struct Policy {
     pub wait_budget_ms: Option<u32>,
     /// Whether the locks never stay at a sidecar.
     pub delegation_disabled: bool,
+    /// Whether a turn also takes the later waiters of its sidecar. Needs [`crate::version::Feature::Turns`].
+    pub groups_waiters: bool,
     /// Prefixes of locks that an owner takes before those of this policy.
     pub after: Vec<Arc<str>>,
     /// Whether a claim that contradicts `after` is refused. Otherwise it is only reported.

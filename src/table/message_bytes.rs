@@ -14,6 +14,7 @@ impl Acquire {
             info: _,
             locks,
             wait: _,
+            accepts_turn: _,
             metadata,
             value,
         } = self;

@@ -107,8 +107,9 @@ impl Operation {
                     info.remove_newer_fields(version);
                 }
             }
+            Self::Release(release) => release.keeps_turn &= version >= Feature::Turns.since(),
             Self::RefillTokens { .. }
-            | Self::Release(_)
+            | Self::HandOverInTurn(_)
             | Self::Withdraw { .. }
             | Self::KeepMinHold(_)
             | Self::SetValue { .. }
@@ -142,7 +143,9 @@ impl Acquire {
             wait: _,
             metadata: _,
             value: _,
+            accepts_turn,
         } = self;
+        *accepts_turn &= version >= Feature::Turns.since();
         for LockRequest { name: _, mode: _ } in locks {}
         info.remove_newer_fields(version);
     }
@@ -180,8 +183,7 @@ impl ClaimInfo {
 }
 
 impl Policy {
-    /// Every version has all of these fields.
-    fn remove_newer_fields(&mut self, _version: u32) {
+    fn remove_newer_fields(&mut self, version: u32) {
         let Self {
             description: _,
             owner: _,
@@ -192,6 +194,7 @@ impl Policy {
             claims_max: _,
             wait_budget_ms: _,
             delegation_disabled: _,
+            groups_waiters,
             after: _,
             order_enforced: _,
             lock_delay_ms: _,
@@ -205,6 +208,7 @@ impl Policy {
                     within_ms: _,
                 }),
         } = self;
+        *groups_waiters &= version >= Feature::Turns.since();
     }
 }
 

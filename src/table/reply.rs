@@ -161,7 +161,7 @@ pub enum OperationReply {
     },
     /// Reply to [`crate::command::Operation::RefillTokens`]. `None` if the delegation has ended or no tokens are left.
     Refilled(Option<TokenBlock>),
-    /// Reply to [`crate::command::Operation::ReportInUse`] and [`crate::command::Operation::ReassignWaiter`].
+    /// Reply to the other operations, and to a release that has [kept a turn](crate::command::Release::keeps_turn).
     Acknowledged,
 }
 
@@ -171,6 +171,8 @@ pub struct DelegationGrant {
     pub grant: Grant,
     /// Tokens for local claims.
     pub block: TokenBlock,
+    /// If the delegation is a turn, the further waiters that it may serve, in order.
+    pub turn: Vec<Seq>,
 }
 
 /// The state of a claim before its release.

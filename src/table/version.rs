@@ -14,6 +14,7 @@
 //! | 4 | 0.4.0 | the features that [`Feature::since`] lists |
 //! | 5 | 0.5.0 | the features that [`Feature::since`] lists |
 //! | 6 | 0.6.0 | the features that [`Feature::since`] lists |
+//! | 7 | 0.7.0 | the features that [`Feature::since`] lists |
 //!
 //! From version 1 on, a node refuses a log entry, a snapshot or a table whose version is above its [`NEWEST`]. So a new
 //! version needs no new storage format.
@@ -21,7 +22,7 @@
 use crate::state::lock_table::Table;
 
 /// The newest version that this program can apply.
-pub const NEWEST: u32 = 6;
+pub const NEWEST: u32 = 7;
 
 /// A change of what commands do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,6 +120,8 @@ pub enum Feature {
     Candidates,
     /// The prefix of a policy makes a class of locks, and the number of a Redis database does not end one.
     PolicyClasses,
+    /// [Turns](crate::delegation::turns), and the field [`crate::command::Policy::groups_waiters`].
+    Turns,
 }
 
 impl Feature {
@@ -167,6 +170,7 @@ impl Feature {
             | Self::Candidates
             | Self::Rings => 5,
             Self::PolicyClasses => 6,
+            Self::Turns => 7,
         }
     }
 }

@@ -179,6 +179,11 @@ impl ContentionTracker {
         });
     }
 
+    /// The cluster has passed an exclusive lock to a waiter.
+    pub fn record_handover(&mut self, now: Instant, lock: &LockName, took: Duration) {
+        self.update_windows(now, |interval| interval.record_handover(lock, took));
+    }
+
     /// The cluster recalled the delegation of a lock.
     pub fn record_recall(&mut self, now: Instant, lock: &LockName) {
         self.update_windows(now, |interval| interval.record_recall(lock));

@@ -227,6 +227,12 @@ impl Interval {
         }
     }
 
+    pub(super) fn record_handover(&mut self, lock: &LockName, took: Duration) {
+        if let Some(stats) = self.locks.get_mut(lock) {
+            stats.handover_time += took;
+        }
+    }
+
     pub(super) fn record_recall(&mut self, lock: &LockName) {
         self.totals.recalls += 1;
         if let Some(stats) = self.locks.get_mut(lock) {
@@ -295,6 +301,7 @@ pub(super) struct LockStats {
     peak_waiters: u64,
     holds: u64,
     hold_time: Duration,
+    handover_time: Duration,
     recalls: u64,
     pub(super) refused_tries: u64,
     /// Newest first.
@@ -330,6 +337,7 @@ impl LockStats {
         self.peak_waiters = self.peak_waiters.max(other.peak_waiters);
         self.holds += other.holds;
         self.hold_time += other.hold_time;
+        self.handover_time += other.handover_time;
         self.recalls += other.recalls;
         self.refused_tries += other.refused_tries;
         let room = SAMPLES_REPORTED.saturating_sub(self.samples.len());
@@ -350,6 +358,7 @@ impl LockStats {
             peak_waiters: self.peak_waiters,
             holds: self.holds,
             hold_time: self.hold_time,
+            handover_time: self.handover_time,
             recalls: self.recalls,
             refused_tries: self.refused_tries,
             samples: samples.map(|wait| wait.into_view(now)).collect(),

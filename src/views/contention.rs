@@ -91,6 +91,11 @@ pub struct ContendedLockBody<'a> {
     pub holds: u64,
     /// The total time that the lock was held.
     pub hold_ms: u64,
+    /// The total time that the cluster took to pass the lock to exclusive waiters. 0 with the scope `pod`. If this exceeds
+    /// `hold_ms`, a policy with `group_waiters` may help.
+    #[schema(required = false)]
+    #[serde(default)]
+    pub handover_ms: u64,
     /// The number of claims that did not want to wait and found the lock in use, also those of Redis clients.
     #[schema(required = false)]
     #[serde(default)]
@@ -161,6 +166,7 @@ impl<'a> From<&'a ContendedLock> for ContendedLockBody<'a> {
             waiters_max: lock.peak_waiters,
             holds: lock.holds,
             hold_ms: millis(lock.hold_time),
+            handover_ms: millis(lock.handover_time),
             recalls: lock.recalls,
             refused_tries: lock.refused_tries,
             overcount_ms: millis(lock.overcount),

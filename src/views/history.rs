@@ -73,7 +73,8 @@ pub struct HistoryItemBody<'a> {
     #[serde(default, skip_serializing_if = "str::is_empty")]
     #[schema(required = false)]
     pub note: &'a str,
-    /// On `granted`: the sidecar got a delegation. The end of this claim and further grants are listed once it reports them.
+    /// On `granted`: the claim began a delegation, or was part of a turn. Its end and further grants are listed once the sidecar
+    /// reports them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub delegated: bool,

@@ -87,6 +87,11 @@ pub struct PolicyBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub delegate: Option<bool>,
+    /// Whether the waiters of one pod may overtake those of other pods, so that they share one hand-over by the cluster. False if
+    /// absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub group_waiters: Option<bool>,
     /// Prefixes of locks that must be taken before these.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
@@ -263,6 +268,7 @@ policy_fields! {
     delegate <=> delegation_disabled,
         show: |is_disabled: bool| is_disabled.then_some(false),
         store: |delegate| delegate == Some(false);
+    group_waiters <=> groups_waiters, show: unless_default, store: Option::unwrap_or_default;
     consent <=> consent, show: show_consent, store: store_consent, check: check_consent();
     after <=> after, show: show_texts, store: store_texts, check: check_after();
     order <=> order_enforced,
@@ -281,15 +287,24 @@ impl PolicyBody {
         Ok(self.to_unchecked_policy())
     }
 
-    /// A text for each prefix or validator that hardly matches what its author means, and for consent that no claim can get.
-    /// `prefix` is that of the policy.
+    /// A text for each prefix or validator that hardly matches what its author means, for consent that no claim can get,
+    /// and for grouping without delegations. `prefix` is that of the policy.
     pub fn warnings(&self, prefix: &str) -> Vec<String> {
         let after = self.after.iter().map(|it| ("after", it.as_str()));
         let prefixes = [("prefix", prefix)].into_iter().chain(after);
         let of_prefixes =
             prefixes.filter_map(|(field, typed)| Some((field, warning_in_file(typed)?)));
         let of_consent = self.consent.iter().flat_map(ConsentRuleBody::warnings);
-        let warnings = of_prefixes.chain(of_consent.map(|text| ("consent", text)));
+        let is_undelegated = self.delegate == Some(false)
+            || self.lock_delay_ms > Some(0)
+            || self.max_claims.is_some()
+            || self.consent.is_some();
+        let of_grouping = (self.group_waiters == Some(true) && is_undelegated).then(|| {
+            "has no effect, because this policy keeps its locks from being delegated".to_owned()
+        });
+        let warnings = of_prefixes
+            .chain(of_consent.map(|text| ("consent", text)))
+            .chain(of_grouping.map(|text| ("group_waiters", text)));
         warnings
             .map(|(field, text)| format!("policy {prefix:?}, `{field}`: {text}"))
             .collect()

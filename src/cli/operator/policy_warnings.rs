@@ -47,6 +47,7 @@ fn dropped_guards(wider: &PolicyBody, narrower: &PolicyBody) -> Vec<&'static str
         description: _,
         owner: _,
         wait_budget_ms: _,
+        group_waiters: _,
         ttl_ms,
         max_hold_ms,
         max_wait_ms,

@@ -18,6 +18,7 @@ use sidelock_http::json::NO_CONTENT;
 use sidelock_http::locks::no_policy;
 use sidelock_http::request::query::{QueryParams, path_name};
 use sidelock_http::route::{ResponseFormat, Route};
+use sidelock_table::Table;
 use sidelock_table::apply::policy_set::single_changes;
 use sidelock_table::command::{Command, Policy};
 use sidelock_table::reply::Reply;
@@ -71,8 +72,20 @@ async fn put_policy(
     let right = (Right::Admin, "");
     let body: PolicyBody = authorize_and_parse(&admin, caller.as_deref(), right, &headers, &body)?;
     let policy = body.to_policy(&prefix).map_err(Problem::invalid)?;
+    check_table_version(&admin, std::slice::from_ref(&body)).await?;
     log_warnings(&body, &prefix);
     set_policy(&admin, action, &prefix, Some(policy)).await
+}
+
+/// The leader would drop a field that the table does not have yet.
+async fn check_table_version(admin: &AdminContext, policies: &[PolicyBody]) -> Result<(), Problem> {
+    let has_turns = |table: &Table| table.has(Feature::Turns);
+    let needs_turns = policies.iter().any(|it| it.group_waiters == Some(true));
+    if needs_turns && !admin.confirmed_table().await?.reader().read(has_turns) {
+        let text = "`group_waiters` needs table version 7: finish the upgrade with `sidelock cluster finalize`";
+        return Err(Problem::invalid(text));
+    }
+    Ok(())
 }
 
 /// Callers without the command `sidelock policies` get no warning of their own.
@@ -136,6 +149,7 @@ async fn replace_policies(
     let PolicyReplacement { items } =
         authorize_and_parse(&admin, caller.as_deref(), right, &headers, &body)?;
     QueryParams::parse(&uri, &[])?;
+    check_table_version(&admin, &items).await?;
     let editor = RuleEditor::begin(&admin, action).await?;
     let reader = admin.confirmed_table().await?.reader().clone();
     // The checks of a large set would hold up the other tasks of this thread.

@@ -10,6 +10,7 @@ use super::failure::ReadFailure;
 use super::table_reader::TableReader;
 use crate::auth::access::Rights;
 use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_queries::token::VerifyToken;
 use sidelock_queries::{AnyOutput, AnyQuery, Scope};
 use sidelock_table::id::LockName;
 use sidelock_table::views::locks::PAGE_MAX;
@@ -33,6 +34,7 @@ pub(super) async fn read_resolved(
     }
     let (began, visible) = (reader.now(), query.visible(&rights.readable()));
     let is_list = query.scope().lock().is_none() && query.wait().is_zero();
+    let token = query.get::<VerifyToken>().map(|it| it.token);
     let mut pause = None;
     // If the first delegations are in use, a small page needs no more of them.
     let mut count_max = query.profile().items_max.unwrap_or(1).min(PAGE_MAX);
@@ -46,7 +48,7 @@ pub(super) async fn read_resolved(
         if is_list && !locks.is_empty() {
             pause.get_or_insert_with(|| reader.pause_delegations(query.covered(&visible)));
         }
-        let resolved = reader.resolve_delegations(&locks).await;
+        let resolved = reader.resolve_delegations(&locks, token).await;
         resolved.map_err(|_| ReadFailure::UnresolvedDelegation)?;
         if mutants::is_active(Mutant::UnusedDelegationListed) {
             return reader.poll_query(query, rights).await;

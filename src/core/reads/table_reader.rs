@@ -26,7 +26,7 @@ use sidelock_table::command::{Closure, PolicySet};
 use sidelock_table::duration::millis_u32;
 use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
-use sidelock_table::id::{LockName, Revision, SessionId};
+use sidelock_table::id::{LockName, Revision, SessionId, Token};
 use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
@@ -203,17 +203,19 @@ impl TableReader {
     }
 
     /// Asks the sidecars that have a delegation for one of these locks to make their local claims known, and waits until
-    /// the table contains them.
+    /// the table contains them. For `token`, see [`Resolution::for_token`].
     ///
     /// # Errors
     /// If a sidecar does not answer within a second, or within some seconds while the cluster is slow.
     pub async fn resolve_delegations(
         &self,
         names: &[LockName],
+        token: Option<Token>,
     ) -> Result<(), UnresolvedDelegation> {
         let role = self.0.group.leadership().borrow().role();
         let resolution =
             self.read(|table| Resolution::begin(self.now(), role, table, names.to_vec()));
+        let resolution = resolution.for_token(token);
         let begin_round = |table: &Table| {
             let round = resolution.next_round(self.now(), table)?;
             Ok(round.map(|wait| (self.begin_wait(&wait), wait)))

@@ -14,7 +14,7 @@ use super::history_export::{ExportedEvent, HistoryExport};
 use super::observed_waits::{AppliedEntry, DueReport, ObservedWaits};
 use sidelock_platform::clock::{Instant, SharedClock};
 use sidelock_table::Table;
-use sidelock_table::claim::EndCause;
+use sidelock_table::claim::{EndCause, Mode};
 use sidelock_table::command::Operation;
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimRef, Revision, SessionId};
@@ -337,6 +337,11 @@ impl LeaderTelemetry {
         let Some((since, exemplar)) = state.waits.finish(entry, record) else {
             return;
         };
+        // A sidecar has made this grant in a turn, some time ago, and has measured the hand-over.
+        if record.details.is_delegation && entry.table.claim(record.claim).is_none() {
+            let waited = Duration::from_millis(record.details.waited_ms.into());
+            return self.0.metrics.record_wait(waited, &exemplar);
+        }
         self.0
             .metrics
             .record_wait(entry.now.since(since), &exemplar);
@@ -345,9 +350,14 @@ impl LeaderTelemetry {
             .oldest_arrivals
             .front()
             .map_or(since, |it| since.max(*it));
-        self.0
-            .metrics
-            .record_handover(entry.now.since(free_since), &exemplar);
+        let handover_time = entry.now.since(free_since);
+        self.0.metrics.record_handover(handover_time, &exemplar);
+        if let [lock] = &*record.locks
+            && lock.mode == Mode::Exclusive
+        {
+            let contention = &mut state.waits.contention;
+            contention.record_handover(entry.now, &lock.name, handover_time);
+        }
     }
 
     /// Held only for a few lines, never across an await.
@@ -405,7 +415,10 @@ pub fn operation_kind(operation: &Operation) -> &'static str {
         Operation::ReportInUse { .. } => "in-use",
         Operation::RefillTokens { .. } => "refill",
         Operation::ReassignWaiter { .. } => "rename",
-        Operation::Release(_) | Operation::Withdraw { .. } | Operation::KeepMinHold(_) => "release",
+        Operation::Release(_)
+        | Operation::Withdraw { .. }
+        | Operation::KeepMinHold(_)
+        | Operation::HandOverInTurn(_) => "release",
         Operation::SetValue { .. } => "set-value",
         Operation::CloseSession => "close",
         Operation::Denied(_) => "denied",

@@ -25,6 +25,7 @@ pub(crate) fn estimate_bytes(command: &Command) -> usize {
             Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => 128,
             Operation::Denied(lock) => lock.as_str().len(),
             Operation::Release(_)
+            | Operation::HandOverInTurn(_)
             | Operation::Withdraw { .. }
             | Operation::KeepMinHold(_)
             | Operation::RefillTokens { .. }

@@ -262,6 +262,11 @@ impl<R: ReplyReceiver + Default> Proposals<R> {
         (Some(now) < self.linger_until).then_some(EntryDelay(self.linger_until))
     }
 
+    /// The commands of the next entry so far.
+    pub(crate) fn collected(&self) -> &[Command] {
+        &self.entry.commands
+    }
+
     pub(crate) fn requested_locks(&self) -> impl Iterator<Item = &LockName> {
         self.entry
             .commands

@@ -449,6 +449,7 @@ fn urgency(command: &Command) -> Urgency {
             | Operation::Withdraw { .. }
             | Operation::KeepMinHold(_)
             | Operation::ReturnDelegation(_)
+            | Operation::HandOverInTurn(_)
             | Operation::ReportInUse { .. }
             | Operation::RefillTokens { .. }
             | Operation::ReassignWaiter { .. }

@@ -7,7 +7,7 @@ use crate::state::Role;
 use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
 use sidelock_table::effect::Effect;
-use sidelock_table::id::{LockName, Revision};
+use sidelock_table::id::{LockName, Revision, Token};
 
 /// Time for sidecars to report the local claims of their delegations.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,6 +23,8 @@ pub struct Resolution {
     locks: Vec<LockName>,
     /// Later delegations need no request: they were granted during the read, when the table had all claims of their locks.
     revision: Revision,
+    /// Set if the read only verifies this token.
+    token: Option<Token>,
     deadline: Instant,
 }
 
@@ -33,8 +35,14 @@ impl Resolution {
         Self {
             locks,
             revision,
+            token: None,
             deadline,
         }
+    }
+
+    /// Leaves the delegations alone that cannot change whether this token is current, because their sidecars may be dead.
+    pub fn for_token(self, token: Option<Token>) -> Self {
+        Self { token, ..self }
     }
 
     /// The next round of requests. `None` once all delegations from before [`Self::begin`] are back.
@@ -46,7 +54,13 @@ impl Resolution {
         now: Instant,
         table: &Table,
     ) -> Result<Option<Wait>, UnresolvedDelegation> {
-        let delegations_of = |name: &LockName| table.delegations_up_to(name, self.revision);
+        let delegations_of = |name: &LockName| {
+            let mut delegations = table.delegations_up_to(name, self.revision);
+            if let Some(token) = self.token {
+                table.keep_delegations_for_token(name, token, &mut delegations);
+            }
+            delegations
+        };
         // Watching one lock is enough: all sidecars are asked in each round, and rounds repeat until none is left.
         let is_delegated = |name: &&LockName| !delegations_of(name).is_empty();
         let Some(first) = self.locks.iter().find(is_delegated) else {

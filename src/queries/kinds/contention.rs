@@ -67,6 +67,7 @@ fn add_contention(sum: &mut ContendedLock, other: ContendedLock) {
     sum.peak_waiters = sum.peak_waiters.max(other.peak_waiters);
     sum.holds += other.holds;
     sum.hold_time += other.hold_time;
+    sum.handover_time += other.handover_time;
     sum.refused_tries += other.refused_tries;
     sum.recalls += other.recalls;
     let sample_count = sum.samples.len().max(other.samples.len());

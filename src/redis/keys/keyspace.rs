@@ -456,6 +456,7 @@ impl Keyspace {
                 wait: false,
                 metadata: BTreeMap::new(),
                 value: Some(value.encode().into()),
+                accepts_turn: false,
             },
             ttl_ms,
             min_hold_ms: 0,

@@ -295,6 +295,13 @@ impl Claim {
         !self.is_held() && !self.has_ended()
     }
 
+    /// Whether the claim holds on a stream that requires renewals, and was never renewed. Its first renewal is due after a third
+    /// of its lease or of its maximum hold time.
+    pub fn has_missed_all_renewals(&self) -> bool {
+        let is_first_lease = matches!(self.phase, ClaimPhase::Held { since, until, .. } if until <= since + self.ttl);
+        is_first_lease && self.bindings.is_bound() && !self.bindings.keep_alive()
+    }
+
     /// The claim as the cluster shows it.
     pub fn info(&self) -> ClaimInfo {
         self.request.claim_info(&self.id, &self.trace.linkable_id())
@@ -309,6 +316,7 @@ impl Claim {
             wait,
             metadata: self.request.metadata.clone(),
             value: value.or_else(|| self.request.value.clone()),
+            accepts_turn: self.placement.accepts_turn(),
         })
     }
 

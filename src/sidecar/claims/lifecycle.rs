@@ -44,7 +44,10 @@ pub struct LocalGrantFacts {
 impl Claims {
     /// The cluster has granted the claim, but the app must not be notified yet.
     pub fn withhold(&mut self, key: ClaimKey, tokens: Vec<Token>) {
-        self.change(key, |claim| claim.phase = ClaimPhase::Withheld { tokens });
+        self.change(key, |claim| {
+            claim.placement.set_accepts_turn(false);
+            claim.phase = ClaimPhase::Withheld { tokens };
+        });
     }
 
     /// The claim holds from now on. The app's lease begins now: later than its request, so never shorter than
@@ -58,6 +61,7 @@ impl Claims {
                 claim.waited = Some(now.since(claim.requested_at));
                 claim.events.push(ClaimEventKind::Granted);
             }
+            claim.placement.set_accepts_turn(false);
             claim.phase = ClaimPhase::Held {
                 tokens,
                 since: now,

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::turn::Turn;
 use super::wait_queue::{LocalWaiter, WaitQueue};
 use super::waiter_batch::WaiterBatch;
 use crate::ids::ClaimKey;
@@ -100,6 +101,8 @@ pub struct Delegation {
     pub local_grants: u64,
     /// The latest claims that have held under the delegation and ended.
     pub ended_claims: VecDeque<EndedClaim>,
+    /// Set if the delegation serves waiters of the cluster's queue, and no others.
+    pub turn: Option<Turn>,
 }
 
 /// One lock at this sidecar.
@@ -170,6 +173,7 @@ impl Delegation {
             latest_tokens: LatestTokens::default(),
             local_grants: 0,
             ended_claims: VecDeque::new(),
+            turn: None,
         }
     }
 
@@ -229,7 +233,8 @@ impl LocalLock {
             .into_iter()
             .flat_map(|it| &it.ended_claims);
         let ended = ended.map(|claim| ENDED_CLAIM_BYTES + claim.info.text_bytes());
-        LOCK_BYTES + self.name.as_str().len() + ended.sum::<usize>()
+        let turn = self.turn().map_or(0, Turn::footprint);
+        LOCK_BYTES + self.name.as_str().len() + ended.sum::<usize>() + turn
     }
 
     /// The app's name for the lock.
@@ -434,6 +439,18 @@ impl LocalLock {
             LocalLockState::Delegated(delegation) => Some(delegation),
             _ => None,
         }
+    }
+
+    pub fn turn(&self) -> Option<&Turn> {
+        self.delegation()?.turn.as_ref()
+    }
+
+    /// Gives the lock to a waiter of its turn.
+    pub fn grant_in_turn(&mut self, key: ClaimKey) -> Option<Token> {
+        let mode = Mode::Exclusive;
+        let (token, _) = self.delegation_mut()?.take_token(mode)?;
+        self.holders.push(LocalHolder { key, mode, token });
+        Some(token)
     }
 
     /// Number of the request or the delegation.

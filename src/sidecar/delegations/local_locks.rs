@@ -50,8 +50,20 @@ impl LocalLocks {
         }
     }
 
-    /// The locks with this name, oldest first.
+    /// The locks with this name, oldest first. New claims cannot join a turn, so that is left out.
     pub fn find_all<'a>(&'a self, name: &'a LockName) -> impl Iterator<Item = LocalLockId> + 'a {
+        self.with_name(name).filter(|id| !self.is_turn(*id))
+    }
+
+    pub fn find_turn(&self, name: &LockName) -> Option<&LocalLock> {
+        self.get(self.with_name(name).find(|id| self.is_turn(*id))?)
+    }
+
+    fn is_turn(&self, id: LocalLockId) -> bool {
+        self.get(id).is_some_and(|lock| lock.turn().is_some())
+    }
+
+    fn with_name<'a>(&'a self, name: &'a LockName) -> impl Iterator<Item = LocalLockId> + 'a {
         self.by_name
             .range((name.clone(), LocalLockId(0))..)
             .take_while(move |(other, _)| other == name)

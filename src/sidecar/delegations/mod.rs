@@ -6,5 +6,6 @@ pub mod local_lock;
 pub mod local_locks;
 pub mod next_action;
 pub mod store;
+pub mod turn;
 pub mod wait_queue;
 pub mod waiter_batch;

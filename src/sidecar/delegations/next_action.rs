@@ -54,6 +54,11 @@ pub enum LockAction {
         /// The claim whose end has caused the return.
         ended: Option<ClaimKey>,
     },
+    /// Grant the lock to the next waiter of its turn, or else do as for [`Self::Return`].
+    ContinueTurn {
+        lock: LocalLockId,
+        ended: Option<ClaimKey>,
+    },
 }
 
 /// A claim that has to wait for a lock.
@@ -88,8 +93,8 @@ impl Delegations {
                 self.mark_unsettled(lock);
             }
         }
-        while let Some(&(_, lock)) = self.batch_timers.first().filter(|(at, _)| *at <= now) {
-            self.batch_timers.pop_first();
+        while let Some(&(_, lock)) = self.timers.first().filter(|(at, _)| *at <= now) {
+            self.timers.pop_first();
             self.mark_unsettled(lock);
         }
         while let Some((lock, ended)) = self.unsettled.first_key_value() {
@@ -136,7 +141,7 @@ impl Delegations {
         let released_at = self.earned.last_release(lock.name());
         match lock.batch_mut()?.check(now, released_at) {
             BatchStatus::Open { timer } => {
-                self.batch_timers.extend(timer.map(|at| (at, id)));
+                self.timers.extend(timer.map(|at| (at, id)));
                 None
             }
             BatchStatus::Over => Some(LockAction::HandOver(id)),
@@ -166,6 +171,15 @@ impl Delegations {
             });
         }
         let (seq, is_recalled) = (delegation.seq, delegation.is_recalled);
+        if let Some(turn) = lock.turn() {
+            let is_open = may_grant && !lock.is_recalled() && !self.is_draining;
+            match lock.holders.is_empty() {
+                true if is_open => return Some(LockAction::ContinueTurn { lock: id, ended }),
+                true => return Some(LockAction::Return { lock: id, ended }),
+                false if turn.long_hold_at() <= now => return Some(LockAction::HandOver(id)),
+                false => {}
+            }
+        }
         let waits = lock.waiter_count() > 0;
         if waits && !lock.can_keep_waiters() {
             return Some(LockAction::HandOver(id));

@@ -32,8 +32,8 @@ pub struct Delegations {
     pub(super) unsettled: BTreeMap<LocalLockId, Option<ClaimKey>>,
     /// Delegated locks with waiting claims that could not be granted because the session was not safe.
     pub(super) blocked: BTreeSet<LocalLockId>,
-    /// When to check a batch of waiters. The batch may have ended by then.
-    pub(super) batch_timers: BTreeSet<(Instant, LocalLockId)>,
+    /// When to check a batch of waiters or a turn, which may have ended by then.
+    pub(super) timers: BTreeSet<(Instant, LocalLockId)>,
     /// Set when the sidecar stops.
     pub(super) is_draining: bool,
     pub(super) local_grant_count: u64,
@@ -74,7 +74,7 @@ impl Delegations {
             is_enabled,
             unsettled: BTreeMap::new(),
             blocked: BTreeSet::new(),
-            batch_timers: BTreeSet::new(),
+            timers: BTreeSet::new(),
             is_draining: false,
             local_grant_count: 0,
         }
@@ -89,6 +89,11 @@ impl Delegations {
     pub fn find(&self, name: &LockName) -> Option<&LocalLock> {
         let id = self.locks.find_all(name).next()?;
         self.get(id)
+    }
+
+    /// As [`Self::find`], but prefers the lock of a turn.
+    pub fn find_held(&self, name: &LockName) -> Option<&LocalLock> {
+        self.locks.find_turn(name).or_else(|| self.find(name))
     }
 
     /// The lock with this number in the cluster.
@@ -112,16 +117,19 @@ impl Delegations {
         self.local_grant_count
     }
 
-    /// Whether a claim waits for its lock here. Durable claims go to the cluster by name, as do claims over several locks, with a
-    /// value or with a minimum hold time.
-    pub fn is_local(&self, now: Instant, request: &ClaimRequest) -> bool {
-        let [wanted] = request.locks.as_slice() else {
-            return false;
-        };
+    /// Whether a claim can hold under a delegation. Durable claims cannot, nor can claims over several locks, with a value or with
+    /// a minimum hold time.
+    pub fn can_grant(&self, request: &ClaimRequest) -> bool {
         let is_plain = request.value.is_none() && request.min_hold.is_zero();
-        if !self.is_enabled || !is_plain || request.is_durable {
+        self.is_enabled && request.locks.len() == 1 && is_plain && !request.is_durable
+    }
+
+    /// Whether a claim waits for its lock here.
+    pub fn is_local(&self, now: Instant, request: &ClaimRequest) -> bool {
+        if !self.can_grant(request) {
             return false;
         }
+        let wanted = &request.locks[0];
         let existing = self.find(&wanted.name);
         let wants_permits = matches!(wanted.mode, Mode::Semaphore { .. });
         if existing.is_some_and(|lock| lock.is_semaphore() != wants_permits) {
@@ -362,14 +370,14 @@ impl Delegations {
         claims
     }
 
-    /// When the next idle delegation goes back, or a batch of waiters may end.
+    /// When the next idle delegation goes back, or a batch of waiters or a turn may end.
     pub fn next_deadline(&self) -> Option<Instant> {
         let idle = self
             .locks
             .longest_idle()
             .map(|(since, _)| since + IDLE_TIMEOUT);
-        let batch = self.batch_timers.first().map(|(at, _)| *at);
-        idle.into_iter().chain(batch).min()
+        let timer = self.timers.first().map(|(at, _)| *at);
+        idle.into_iter().chain(timer).min()
     }
 
     pub(super) fn mark_unsettled(&mut self, id: LocalLockId) {

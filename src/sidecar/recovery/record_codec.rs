@@ -182,6 +182,7 @@ fn encode_claim(claim: &SavedClaim) -> state::Claim {
             wait: request.queue,
             metadata: request.metadata.clone(),
             value: request.value.as_deref().map(str::to_owned),
+            accepts_turn: false,
         }),
         has_owner: request.owner.is_some(),
         requested_ttl_ms: millis(request.ttl),

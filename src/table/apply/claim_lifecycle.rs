@@ -203,6 +203,9 @@ impl Table {
         };
         let previous_state = match claim.stage {
             ClaimStage::Waiting { .. } => PreviousState::Waiting,
+            ClaimStage::Holding { is_turn: true, .. } if keeps_turn(release) => {
+                return OperationReply::Acknowledged;
+            }
             ClaimStage::Holding { .. } => PreviousState::Held,
         };
         let details = EndDetails {
@@ -408,10 +411,13 @@ impl Table {
             .expect(CLAIM_IS_LIVE)
             .locks
             .clone();
+        let position_for_turn = self.position_for_turn(claim_ref);
         let (grant, has_promoted) = self.grant(context, claim_ref);
         self.wait_changes.record(claim_ref);
         self.start_lease(context, claim_ref, grant.revision);
-        let effect = match self.grant_delegation(&grant, &locks) {
+        let delegated = self.grant_delegation(&grant, &locks);
+        let turn = || self.start_turn(context, &grant, &locks, position_for_turn?);
+        let effect = match delegated.or_else(turn) {
             Some(delegated) => Effect::Delegated(delegated),
             None => Effect::Granted(grant),
         };
@@ -474,6 +480,7 @@ impl Table {
             stage: ClaimStage::Waiting {
                 position,
                 overtakes: 0,
+                accepts_turn: self.can_join_turn(claim_ref, acquire),
             },
         };
         for request in claim.locks.iter() {
@@ -576,6 +583,7 @@ impl Table {
             granted_at: revision,
             held_before_ms: 0,
             break_requested: false,
+            is_turn: false,
         };
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         let has_promoted = self.count_overtakes(context, &requests, priority, position.arrival);
@@ -625,6 +633,11 @@ impl Table {
         }
         self.locks.get_or_insert(name)
     }
+}
+
+/// A turn does not depend on its first waiter.
+fn keeps_turn(release: &Release) -> bool {
+    release.keeps_turn && !mutants::is_active(Mutant::CancellationEndsTurn)
 }
 
 /// A lock with a lock-delay stays closed after the death of a holder.

@@ -329,6 +329,6 @@ fn is_promotion_due(overtakes: u32) -> bool {
 }
 
 /// Higher priorities come first. Rank 0 is for promoted claims.
-fn rank_of(priority: u8) -> u8 {
+pub(crate) fn rank_of(priority: u8) -> u8 {
     PRIORITY_MAX + 1 - priority.min(PRIORITY_MAX)
 }

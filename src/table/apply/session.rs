@@ -325,6 +325,9 @@ impl Table {
             Operation::ReturnDelegation(request) => {
                 self.return_delegation(context, operation.session, operation.seq, request)
             }
+            Operation::HandOverInTurn(hand_over) => {
+                self.hand_over_in_turn(context, claim_ref(hand_over.turn), hand_over)
+            }
             Operation::ReportInUse { delegation, info } => {
                 self.record_in_use(context, claim_ref(*delegation), info)
             }

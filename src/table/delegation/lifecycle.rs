@@ -8,10 +8,10 @@
 use std::time::Duration;
 
 use crate::claim::{ClaimInfo, ClaimSummary, LockRequest, Mode};
-use crate::collections::holders::RecallState;
+use crate::collections::holders::{Holder, RecallState};
 use crate::collections::lock_queue::QueuePosition;
 use crate::effect::Effect;
-use crate::id::{ClaimRef, LockName, RenewalNumber, Revision, Seq, SessionId, TokenBlock};
+use crate::id::{ClaimRef, LockName, RenewalNumber, Revision, Seq, SessionId, Token, TokenBlock};
 use crate::reply::{DelegationGrant, Grant, OperationReply};
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, Recall, WaitReason};
@@ -19,9 +19,13 @@ use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
 use crate::state::lock_table::{ClaimStage, OwnerClaim, StoredKey, Table};
 use sidelock_mutants::{self as mutants, Mutant};
 
-/// A delegation that nobody has used for this long goes back, and must be earned again. For a lock that rests longer, it would
-/// save one commit in this time, and would block the lock if its pod died.
+/// A delegation that nobody has used for this long goes back. For a lock that rests longer, it would save one commit in this
+/// time, and would block the lock if its pod died.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// So many claims in a row are a burst. Its sidecar has earned the delegation for [`BURST_MEMORY`], so that the next burst starts
+/// with it. All other sidecars must earn it again after [`IDLE_TIMEOUT`].
+pub const BURST_CLAIMS: u64 = 16;
+pub const BURST_MEMORY: Duration = Duration::from_secs(60);
 pub const TOKEN_BLOCK_MAX: u32 = 1 << 16;
 /// A recall is repeated with the reply to each renewal. If a sidecar has not acknowledged any of them after this many
 /// renewals, its further renewals are refused. Otherwise a sidecar that receives no replies could keep locks that
@@ -69,6 +73,28 @@ impl Table {
         let mut delegations = self.delegations_of(name);
         delegations.retain(|it| matches!(self.claims[it].stage, ClaimStage::Holding { granted_at, .. } if granted_at <= revision));
         delegations
+    }
+
+    /// Keeps those delegations of a lock that can change what [`Self::verify_token`] says of a token. The newest token of a shared
+    /// lock or a semaphore does not count.
+    pub fn keep_delegations_for_token(
+        &self,
+        name: &LockName,
+        token: Token,
+        delegations: &mut Vec<ClaimRef>,
+    ) {
+        let mut holders = self
+            .lock(name)
+            .into_iter()
+            .flat_map(|it| it.holders.entries());
+        let is_plain = |it: &Holder| it.recall_state == RecallState::NotDelegated;
+        let has_plain_holder = holders.any(|it| it.token == token && is_plain(it));
+        delegations.retain(|delegation| {
+            let scope = self
+                .delegation_scope(*delegation)
+                .filter(|_| !has_plain_holder);
+            scope.is_some_and(|it| it.mode == Mode::Exclusive || it.contains(token))
+        });
     }
 
     pub(crate) fn wait_reason(&self, claim_ref: ClaimRef) -> WaitReason {
@@ -177,8 +203,8 @@ impl Table {
         requested_size.min(TOKEN_BLOCK_MAX).min(left)
     }
 
-    /// Whether a list is waiting until the table has all claims of these locks.
-    fn is_delegation_paused(&self, locks: &[LockRequest]) -> bool {
+    /// Whether the leader has asked for plain grants of these locks, for example until a list has all their claims.
+    pub(super) fn is_delegation_paused(&self, locks: &[LockRequest]) -> bool {
         let hints = self.grant_hints().into_iter();
         let mut prefixes = hints.flat_map(|it| &it.undelegated_prefixes);
         prefixes.any(|prefix| {
@@ -223,6 +249,7 @@ impl Table {
         Some(DelegationGrant {
             grant: grant.clone(),
             block,
+            turn: Vec::new(),
         })
     }
 
@@ -233,6 +260,10 @@ impl Table {
         };
         let asks_for_usage = lock.queue.has_tries();
         if lock.queue.is_empty() || !lock.holders.any_needs_recall(asks_for_usage) {
+            return;
+        }
+        let is_undisturbed = |holder: &ClaimRef| self.is_undisturbed_turn(*holder, &lock.queue);
+        if lock.holders.first().is_some_and(is_undisturbed) {
             return;
         }
         let recalls_max = self.rules.bound(COMMAND_RECALLS_MAX);

@@ -24,8 +24,8 @@ use sidelock_mutants::{self as mutants, Mutant};
 /// The tokens and the mode of a delegation. The returned claims must match them. A sidecar that returns other claims is
 /// faulty. Then none of its claims continues, and no other sidecar is affected.
 #[derive(Debug, Clone, Copy)]
-struct DelegationScope {
-    mode: Mode,
+pub(super) struct DelegationScope {
+    pub(super) mode: Mode,
     first_token: Token,
     last_token: Token,
     /// The newest tokens of the lock before the return.
@@ -33,7 +33,7 @@ struct DelegationScope {
 }
 
 impl DelegationScope {
-    fn contains(self, token: Token) -> bool {
+    pub(super) fn contains(self, token: Token) -> bool {
         (self.first_token..=self.last_token).contains(&token)
     }
 
@@ -66,7 +66,7 @@ impl DelegationScope {
 
 impl Table {
     /// The tokens of a delegation: that of its grant, and all up to the end of its newest block.
-    fn delegation_scope(&self, delegation: ClaimRef) -> Option<DelegationScope> {
+    pub(super) fn delegation_scope(&self, delegation: ClaimRef) -> Option<DelegationScope> {
         let Some(DelegationState::Granted { block, .. }) = self.delegation_state(delegation) else {
             return None;
         };
@@ -124,6 +124,7 @@ impl Table {
         };
         let locks = self.claims[&delegation].locks.clone();
         let first_claim = self.claims[&delegation].info.claim_id.clone();
+        let is_retained = is_valid || !self.is_turn(delegation);
         self.end_returned(context, delegation, returned, retained);
         let mut revision = self.counters.revision;
         for (index, claim) in (0..).zip(retained) {
@@ -140,7 +141,7 @@ impl Table {
         }
         OperationReply::Returned {
             revision,
-            is_retained: true,
+            is_retained,
         }
     }
 
@@ -155,7 +156,14 @@ impl Table {
         let claim = &self.claims[&delegation];
         let request = claim.locks[0].clone();
         let first_claim = claim.info.claim_id.clone();
-        let note: Arc<str> = Arc::from(format!("{} local grants", returned.grant_count));
+        // History has each grant of a turn.
+        let (grant_count, note): (u64, Arc<str>) = match self.is_turn(delegation) {
+            true => (0, Arc::default()),
+            false => (
+                returned.grant_count,
+                format!("{} local grants", returned.grant_count).into(),
+            ),
+        };
         self.record_ended_claims(context, delegation, &request, returned, &note);
         let all_shared = retained.iter().all(|claim| claim.mode == Mode::Shared);
         if returned.has_more && all_shared && !retained.is_empty() {
@@ -180,10 +188,7 @@ impl Table {
         let revision = self.end_claim(context, delegation, details);
         let listed = returned.ended.len().min(ENDED_CLAIMS_MAX) + retained.len();
         // The cluster has made the first grant, so the sidecar does not count it.
-        let unlisted = returned
-            .grant_count
-            .saturating_add(1)
-            .saturating_sub(listed as u64);
+        let unlisted = grant_count.saturating_add(1).saturating_sub(listed as u64);
         self.add_details(revision, |record| {
             record.unlisted_grants = saturate(unlisted)
         });
@@ -331,6 +336,7 @@ impl Table {
                 granted_at: self.counters.revision,
                 held_before_ms: retained.held_ms,
                 break_requested: false,
+                is_turn: false,
             },
         };
         // The claim holds already, so the quota cannot refuse it.

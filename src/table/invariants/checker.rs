@@ -474,6 +474,7 @@ fn promotion_follows_overtakes(table: &Table) -> Result<(), String> {
         if let ClaimStage::Waiting {
             position,
             overtakes,
+            accepts_turn: _,
         } = &claim.stage
         {
             let promoted = *overtakes >= OVERTAKES_BEFORE_PROMOTION;

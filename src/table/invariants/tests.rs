@@ -51,6 +51,7 @@ fn holding(first_token: u64, locks: usize) -> ClaimStage {
         granted_at: Revision(3),
         held_before_ms: 0,
         break_requested: false,
+        is_turn: false,
     }
 }
 
@@ -58,6 +59,7 @@ fn waiting(arrival: u64) -> ClaimStage {
     ClaimStage::Waiting {
         position: position(10, arrival),
         overtakes: 0,
+        accepts_turn: false,
     }
 }
 
@@ -532,6 +534,7 @@ const CORRUPTIONS: &[Corruption] = &[
         claim_mut(t, 2, 3).stage = ClaimStage::Waiting {
             position: position(10, 1),
             overtakes: 64,
+            accepts_turn: false,
         };
     }),
     ("promotion_follows_overtakes", |t| {

@@ -57,6 +57,7 @@ impl Acquire {
             info,
             locks,
             wait: _,
+            accepts_turn: _,
             metadata,
             value,
         } = self;

@@ -293,6 +293,8 @@ pub enum ClaimStage {
         position: QueuePosition,
         /// How often a later claim of higher priority was granted one of the same locks first.
         overtakes: u32,
+        /// See [`crate::command::Acquire::accepts_turn`].
+        accepts_turn: bool,
     },
     /// The claim holds all its locks.
     Holding {
@@ -304,6 +306,8 @@ pub enum ClaimStage {
         held_before_ms: u64,
         /// Whether an operator has requested the release of the claim.
         break_requested: bool,
+        /// Whether the claim is a delegation for other waiters; see [`crate::delegation::turns`].
+        is_turn: bool,
     },
 }
 

@@ -76,6 +76,8 @@ pub struct ContendedLock {
     pub holds: u64,
     /// The total time for which claims held the lock.
     pub hold_time: Duration,
+    /// The total time in which the cluster passed the lock to a waiter. Only the leader measures it.
+    pub handover_time: Duration,
     pub refused_tries: u64,
     /// How often the lock was recalled from a sidecar.
     pub recalls: u64,

@@ -47,7 +47,8 @@ impl Table {
             DelegationState::Requested { .. } => None,
             DelegationState::Granted { block, recall } => Some(DelegationSnapshot {
                 block: *block,
-                recalled: *recall != Recall::None,
+                // The snapshot does not name the waiters of a turn.
+                recalled: *recall != Recall::None || self.is_turn(claim_ref),
                 usage_requested: *recall == Recall::UsageRequested,
             }),
         }

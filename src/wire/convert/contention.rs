@@ -34,6 +34,7 @@ convert_struct!(ContendedLock <=> v1::ContendedLock {
     peak_waiters: waiters_max,
     holds,
     hold_time: held_us as micros,
+    handover_time: handover_us as micros,
     recalls,
     refused_tries,
     samples,

@@ -6,8 +6,8 @@ use super::field::{Field, zero_if_none};
 use crate::{
     convert_enum, convert_oneof, convert_struct, convert_wrapper, disk, message_field, v1,
 };
-use sidelock_table::command::{DelegationReturn, EndedClaim, RetainedClaim};
-use sidelock_table::id::{SessionId, Token, TokenBlock};
+use sidelock_table::command::{DelegationReturn, EndedClaim, RetainedClaim, TurnHandOver};
+use sidelock_table::id::{Seq, SessionId, Token, TokenBlock};
 use sidelock_table::reply::DelegationGrant;
 use sidelock_table::state::delegation_state::{DelegationState, Recall, WaitReason};
 use sidelock_table::views::session_snapshot::DelegationSnapshot;
@@ -68,11 +68,23 @@ convert_struct!(DelegationReturn <=> v1::DelegationReturn {
     has_more: more,
 });
 
+convert_struct!(TurnHandOver <=> v1::TurnHandOver {
+    turn,
+    turn_age_ms,
+    cause,
+    waited_ms,
+    held_ms,
+    next,
+    next_waited_ms,
+    token,
+});
+
 impl From<&DelegationGrant> for v1::Delegated {
     fn from(delegated: &DelegationGrant) -> Self {
         Self {
             grant: Some((&delegated.grant).into()),
             block: delegated.block.encode(),
+            turn: delegated.turn.iter().map(|seq| seq.0).collect(),
         }
     }
 }
@@ -84,6 +96,7 @@ pub(super) fn decode_delegated(
     Ok(DelegationGrant {
         grant: decode_grant(session, require("Delegated.grant", delegated.grant)?)?,
         block: require("Delegated.block", delegated.block)?.try_into()?,
+        turn: delegated.turn.into_iter().map(Seq).collect(),
     })
 }
 

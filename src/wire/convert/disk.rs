@@ -430,8 +430,8 @@ convert_struct!(FreeLock <=> disk::FreeLock {
 });
 
 convert_oneof!(ClaimStage <=> disk::claim::Stage, in Claim {
-    Waiting { position: rank + arrival, overtakes } <=> Waiting(disk::Waiting),
-    Holding { tokens, granted_at, held_before_ms, break_requested } <=> Holding(disk::Holding),
+    Waiting { position: rank + arrival, overtakes, accepts_turn } <=> Waiting(disk::Waiting),
+    Holding { tokens, granted_at, held_before_ms, break_requested, is_turn } <=> Holding(disk::Holding),
 });
 
 convert_struct!(DeferredQueue <=> disk::DeferredQueue { since, resume_at: rank + arrival });

@@ -73,6 +73,7 @@ pub fn fingerprint(take: &Take) -> u64 {
         locks: _,
         metadata: _,
         value: _,
+        accepts_turn: _,
     }) = &mut take.acquire
     {
         let v1::ClaimInfo {

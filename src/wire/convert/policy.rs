@@ -44,6 +44,7 @@ convert_struct!(Policy <=> v1::Policy {
     claims_max,
     wait_budget_ms,
     delegation_disabled,
+    groups_waiters,
     after,
     order_enforced,
     consent,

@@ -107,6 +107,7 @@ convert_oneof!(Operation <=> v1::operation::Operation, in Operation {
     CloseSession {} <=> CloseSession(v1::CloseSession),
     Delegate { acquire, block_size } <=> Delegate(v1::Delegate),
     ReturnDelegation(return_delegation) <=> ReturnDelegation,
+    HandOverInTurn(hand_over_in_turn) <=> HandOverInTurn,
     ReportInUse { delegation, info } <=> ReportInUse(v1::ReportInUse),
     RefillTokens { delegation, block_size } <=> RefillTokens(v1::RefillTokens),
     ReassignWaiter { claim, info } <=> ReassignWaiter(v1::ReassignWaiter),
@@ -133,13 +134,14 @@ convert_oneof!(Operation <=> v1::operation::Operation, in Operation {
     Wire::Denied(denied) => Operation::Denied(parse_lock_name("Denied.lock", &denied.lock)?),
 });
 
-convert_struct!(Acquire <=> v1::Acquire { info, locks, wait, metadata, value });
+convert_struct!(Acquire <=> v1::Acquire { info, locks, wait, metadata, value, accepts_turn });
 
 convert_struct!(Release <=> v1::Release {
     claim,
     cause,
     waited_ms,
-    held_ms;
+    held_ms,
+    keeps_turn;
     unset min_hold_claim, min_hold_left_ms, withdrawn_claim
 });
 

@@ -45,6 +45,7 @@ fn readers_behind_a_writer() -> Table {
             wait: true,
             metadata: Default::default(),
             value: None,
+            accepts_turn: false,
         };
         table.apply(1, &operate(seq, Operation::Acquire(acquire)));
     }

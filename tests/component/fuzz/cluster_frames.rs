@@ -254,6 +254,9 @@ fn delegated(dice: &mut Dice, received: &ReceivedFrames) -> v1::Delegated {
     v1::Delegated {
         grant: Some(granted(dice, received)),
         block: Some(block(dice)),
+        turn: (0..dice.below(4))
+            .map(|_| granted(dice, received).claim)
+            .collect(),
     }
 }
 

@@ -136,6 +136,14 @@ pub fn operation(dice: &mut Dice, known: &KnownState) -> v1::Operation {
                 true => dice.usual_or_any(&known.claims),
                 false => 0,
             },
+            keeps_turn: dice.once_in(4),
+        }),
+        _ if dice.once_in(3) => Wire::HandOverInTurn(v1::TurnHandOver {
+            turn: dice.usual_or_any(&known.delegations),
+            cause: dice.usual_or_any32(&[1]).cast_signed(),
+            next: dice.usual_or_any(&known.waiting),
+            token: dice.usual_or_any(&known.tokens),
+            ..v1::TurnHandOver::default()
         }),
         _ if dice.once_in(4) => Wire::CloseSession(v1::CloseSession {}),
         _ => Wire::SetValue(v1::SetValue {
@@ -176,6 +184,7 @@ pub fn acquire(dice: &mut Dice) -> v1::Acquire {
         wait: !dice.once_in(4),
         metadata: metadata(dice),
         value: dice.once_in(8).then(|| dice.text(&["v"])),
+        accepts_turn: dice.once_in(2),
     }
 }
 

@@ -21,3 +21,4 @@ mod redis_pipelines;
 use sidelock_testkit::sidecar::refuser;
 mod stream_outcomes;
 mod support;
+mod turns;

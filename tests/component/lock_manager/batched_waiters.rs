@@ -64,8 +64,11 @@ impl BusyLock {
             tokens: vec![token(10)],
         };
         let block = TokenBlock::new(11, 1_000).expect("a block");
-        self.bench
-            .event(Effect::Delegated(DelegationGrant { grant, block }));
+        self.bench.event(Effect::Delegated(DelegationGrant {
+            grant,
+            block,
+            turn: Vec::new(),
+        }));
     }
 
     /// The claims that were sent to their reserved places.

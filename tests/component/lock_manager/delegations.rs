@@ -386,7 +386,11 @@ pub fn delegate(bench: &mut Bench, first: u64) -> Seq {
     let block = TokenBlock::new(first + 1, 1_000).expect("a block");
     bench.reply(
         seq,
-        OperationReply::Delegated(DelegationGrant { grant, block }),
+        OperationReply::Delegated(DelegationGrant {
+            grant,
+            block,
+            turn: Vec::new(),
+        }),
     );
     seq
 }
@@ -649,7 +653,11 @@ fn all_waiters_are_sent_before_the_return_of_a_delegation_without_tokens() {
     let block = TokenBlock::default();
     bench.reply(
         seq,
-        OperationReply::Delegated(DelegationGrant { grant, block }),
+        OperationReply::Delegated(DelegationGrant {
+            grant,
+            block,
+            turn: Vec::new(),
+        }),
     );
     bench.claim_later("second", waiting("a", 60_000));
     bench.claim_later("third", waiting("a", 60_000));

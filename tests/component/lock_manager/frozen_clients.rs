@@ -102,3 +102,24 @@ fn a_frozen_client_is_recognised_on_a_later_stream() {
     bench.pass_renewed(10_000);
     assert_eq!(bench.view("waiter").state, ClaimState::Cancelled);
 }
+
+#[test]
+fn a_grant_that_reaches_its_maximum_hold_without_a_renewal_shows_a_frozen_client() {
+    for (renews, expected) in [(false, ClaimState::Cancelled), (true, ClaimState::Queued)] {
+        let mut bench = Bench::open();
+        let limited = ClaimRequest {
+            hold_max: Some(ms(2_000)),
+            ..of_client(1, "a")
+        };
+        bench.claim_granted("holder", limited, 42);
+        bind(&mut bench, "holder", 1);
+        enqueue(&mut bench, "waiter", of_client(1, "a"));
+        bench.pass_renewed(700);
+        if renews {
+            bench.renew("holder").expect("it holds");
+        }
+        bench.pass_renewed(1_300);
+        assert_eq!(bench.state("holder").1, Some(ClaimReason::MaxHold));
+        assert_eq!(bench.view("waiter").state, expected);
+    }
+}

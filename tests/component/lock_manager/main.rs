@@ -27,5 +27,6 @@ mod rests;
 mod sessions;
 mod state_rewrites;
 use sidelock_testkit::sidecar::test_bench;
+mod turns;
 mod waits;
 mod withdrawals;

@@ -40,6 +40,7 @@ pub fn request(session: SessionId, claim_id: &str, lock: &str, attempt: u64) -> 
             wait: true,
             metadata: BTreeMap::new(),
             value: None,
+            accepts_turn: false,
         },
         ttl_ms: 60_000,
         min_hold_ms: 0,

@@ -351,6 +351,7 @@ fn history_has_one_record_for_each_change_and_is_limited_by_count_and_age() {
                     cause,
                     waited_ms: 3,
                     held_ms: 4,
+                    keeps_turn: false,
                 })
             } else {
                 acquire(*seq, &[("a", X)], TRY)

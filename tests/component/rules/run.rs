@@ -34,3 +34,4 @@ mod teams;
 mod test_table;
 mod token_floors;
 mod tokens_and_leases;
+mod turns;

@@ -84,6 +84,7 @@ impl Apps {
                     cause,
                     waited_ms,
                     held_ms,
+                    keeps_turn: false,
                 }))
             }
             4..=5 => {

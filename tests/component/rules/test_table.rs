@@ -166,6 +166,7 @@ impl TestTable {
             cause,
             waited_ms: 0,
             held_ms: 0,
+            keeps_turn: false,
         });
         grants(&self.operate(claim.session, release).1)
     }
@@ -235,6 +236,7 @@ pub fn acquire(id: u64, requests: &[(&str, Mode)], options: ClaimOptions) -> Ope
         wait: options.wait,
         metadata: BTreeMap::new(),
         value: None,
+        accepts_turn: false,
     })
 }
 

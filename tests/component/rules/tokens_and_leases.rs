@@ -46,6 +46,7 @@ fn with_a_forgotten_lock() -> (TestTable, Vec<SessionId>) {
                     cause: EndCause::Released,
                     waited_ms: 0,
                     held_ms: 0,
+                    keeps_turn: false,
                 }),
             ),
         ] {

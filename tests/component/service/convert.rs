@@ -100,6 +100,7 @@ fn acquire() -> impl Strategy<Value = Acquire> {
             wait,
             metadata,
             value,
+            accepts_turn: wait,
         })
 }
 
@@ -185,6 +186,7 @@ fn operation() -> impl Strategy<Value = Operation> {
                 cause,
                 waited_ms,
                 held_ms,
+                keeps_turn: held_ms % 2 == 0
             })
         ),
         (any::<u64>(), text()).prop_map(|(claim, value)| Operation::SetValue {
@@ -202,6 +204,19 @@ fn operation() -> impl Strategy<Value = Operation> {
         (1_u64.., any::<u64>()).prop_map(|(claim, waited_ms)| Operation::Withdraw {
             claim: Seq(claim),
             waited_ms
+        }),
+        (any::<[u64; 6]>(), end_cause(), token()).prop_map(|(numbers, cause, token)| {
+            let [turn, turn_age_ms, waited_ms, held_ms, next, next_waited_ms] = numbers;
+            Operation::HandOverInTurn(sidelock::table::command::TurnHandOver {
+                turn: Seq(turn),
+                turn_age_ms,
+                cause,
+                waited_ms,
+                held_ms,
+                next: Seq(next),
+                next_waited_ms,
+                token,
+            })
         }),
         Just(Operation::CloseSession),
         lock_name().prop_map(Operation::Denied),

@@ -400,6 +400,7 @@ fn the_leader_finishes_deferred_work_also_after_a_restart() {
             wait: true,
             metadata: [].into(),
             value: None,
+            accepts_turn: false,
         });
         let operate = SequencedOperation {
             session,

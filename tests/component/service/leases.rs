@@ -110,6 +110,7 @@ fn take(session: SessionId) -> Command {
             wait: false,
             metadata: BTreeMap::new(),
             value: None,
+            accepts_turn: false,
         },
         ttl_ms: TTL_MS as u32,
         min_hold_ms: 0,

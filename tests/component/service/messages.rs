@@ -49,6 +49,7 @@ fn large(number: u64, locks: Vec<String>, mode: v1::Mode) -> Operation {
         wait: true,
         metadata: (0..16).map(pair).collect(),
         value: Some("v".repeat(4096)),
+        accepts_turn: false,
     })
 }
 

@@ -124,6 +124,7 @@ fn acquire(name: &str) -> Acquire {
         wait: false,
         metadata: BTreeMap::new(),
         value: None,
+        accepts_turn: false,
     }
 }
 
@@ -147,6 +148,7 @@ fn session_release() -> Command {
         cause: EndCause::Released,
         waited_ms: 0,
         held_ms: 0,
+        keeps_turn: false,
     }))
 }
 

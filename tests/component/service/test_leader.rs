@@ -113,6 +113,7 @@ impl Cluster {
             wait: true,
             metadata: [].into(),
             value: None,
+            accepts_turn: false,
         }
     }
 
@@ -147,6 +148,7 @@ impl Cluster {
             cause: EndCause::Released,
             waited_ms: 0,
             held_ms: 0,
+            keeps_turn: false,
         };
         self.push(Operation::Release(release), is_async);
     }

@@ -161,6 +161,7 @@ fn model_of(table: &Table) -> ReferenceModel {
             ClaimStage::Waiting {
                 position,
                 overtakes,
+                accepts_turn: _,
             } => (position.arrival, *overtakes, Vec::new()),
             ClaimStage::Holding { tokens, .. } => {
                 (0, 0, tokens.iter().map(|token| token.get()).collect())

@@ -178,6 +178,7 @@ impl Run {
                 ClaimStage::Waiting {
                     position,
                     overtakes,
+                    accepts_turn: _,
                 } => {
                     assert!(expected.waits(), "{claim:?} should hold");
                     assert_eq!(

@@ -97,6 +97,7 @@ fn acquire(claim_id: ClaimId, owner: &str, requests: &[(&str, Mode)]) -> Acquire
         wait: true,
         metadata: [].into(),
         value: None,
+        accepts_turn: false,
     }
 }
 
@@ -232,6 +233,7 @@ fn bug_0002_nobody_waits_for_a_lock_whose_policy_lets_nobody_wait_though_it_was_
         cause,
         waited_ms: 0,
         held_ms: 0,
+        keeps_turn: false,
     }));
     assert!(matches!(test.acquire(&both), OperationReply::Granted(_)));
 }
@@ -327,6 +329,7 @@ fn bug_0086_a_revoked_grant_that_nobody_has_confirmed_ends_after_10_seconds() {
         cause: EndCause::Released,
         waited_ms: 0,
         held_ms: 0,
+        keeps_turn: false,
     }));
     test.request_break("a");
     let timer = test.0.run.table.lease_timer(test.claim());

@@ -260,6 +260,7 @@ pub fn command(profile: &Profile, model: &ReferenceModel, step: u64) -> Command 
                 cause,
                 waited_ms: random.below(9),
                 held_ms: 5,
+                keeps_turn: false,
             })
         }
         _ => {
@@ -440,6 +441,7 @@ fn unexpected_operation(
             cause: EndCause::Released,
             waited_ms: 0,
             held_ms: 0,
+            keeps_turn: false,
         }),
     })
 }
@@ -492,6 +494,7 @@ pub fn acquire(
         wait: random.percent(profile.waits),
         metadata: [("k".to_owned(), "v".to_owned())].into(),
         value: random.percent(10).then(|| Arc::from("first")),
+        accepts_turn: false,
     }
 }
 

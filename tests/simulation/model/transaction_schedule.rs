@@ -74,6 +74,7 @@ fn add_key(
             wait: false,
             metadata: [].into(),
             value: Some(value.clone()),
+            accepts_turn: false,
         },
         ttl_ms,
         min_hold_ms: 0,

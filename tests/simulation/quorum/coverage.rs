@@ -58,6 +58,9 @@ const FREQUENT: &[&str] = &[
 ];
 /// Events that must happen in at least one run.
 const OCCASIONAL: &[&str] = &[
+    "turns",
+    "hand_overs_in_turns",
+    "grouped_waiters",
     "max_holds",
     "transactions_over_two_keys",
     "disks_failed",

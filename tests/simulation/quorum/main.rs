@@ -53,6 +53,9 @@ const FAULT_PHASE_US: u64 = 40_000_000;
 /// Average time in microseconds after which the apps get another workload.
 const ACTIVITY_CHANGE_US: u64 = 3_000_000;
 
+/// Average time between two bursts of tasks on the popular lock.
+const POPULAR_INTERVAL_US: u64 = 60_000;
+
 /// Average time between two faults, in microseconds.
 const FAULT_INTERVAL_US: u64 = 1_500_000;
 
@@ -94,7 +97,17 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
     let break_share = if has_failing_pods { 0.9 } else { 0.2 };
     let mut workload = Workload::random(&mut world.rng, break_share);
     let has_policies = world.rng.random_bool(0.4);
+    // Every fourth run has a popular lock. Half of these group its waiters, and a third has an old sidecar.
+    let has_popular_lock = seed % 4 == 3;
+    world.turn_order.allows_grouping = seed % 8 == 7;
+    world.pods[1].is_old = has_popular_lock && world.rng.random_ratio(1, 3);
     while world.now_us < end {
+        if has_popular_lock && world.is_due(POPULAR_INTERVAL_US) {
+            world.start_tasks_on_popular_lock();
+        }
+        if world.turn_order.allows_grouping && world.is_due(POLICY_CHANGE_US) {
+            world.group_waiters();
+        }
         if world.is_due(ACTIVITY_CHANGE_US) {
             workload = Workload::random(&mut world.rng, break_share);
         }
@@ -126,6 +139,13 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
         world.restart_nodes();
         world.step();
     }
+    world.coverage.add("turns", world.turn_order.turns);
+    world
+        .coverage
+        .add("hand_overs_in_turns", world.turn_order.hand_overs);
+    world
+        .coverage
+        .add("grouped_waiters", world.turn_order.overtakes);
     world.check_liveness();
     world.check_recovery();
     world.coverage.add("runs", 1);

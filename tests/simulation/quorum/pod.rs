@@ -27,6 +27,7 @@ use sidelock::wire::v1;
 
 use crate::drain::Drain;
 use crate::invariants::read_only::ReadOnlyCheck;
+use crate::invariants::turn_order::remove_turn_fields;
 use crate::node::{ClockDrift, StreamId};
 use crate::settings::lock_manager_config;
 use crate::transcript;
@@ -58,6 +59,8 @@ pub struct Pod {
     policy_copy: PolicyCopy,
     /// Set while the process stops in order.
     pub drain: Option<Drain>,
+    /// Whether the sidecar acts like one before 0.7.0.
+    pub is_old: bool,
     read_only_check: ReadOnlyCheck,
 }
 
@@ -110,6 +113,7 @@ impl Pod {
             policies: Policies::default(),
             policy_copy: PolicyCopy::default(),
             drain: None,
+            is_old: false,
             read_only_check: ReadOnlyCheck::default(),
         }
     }
@@ -240,7 +244,10 @@ impl Pod {
                             digest: self.policy_copy.digest(),
                         });
                 self.save_records();
-                let frame = codec::encode(&frame, self.links[node].raft_id);
+                let mut frame = codec::encode(&frame, self.links[node].raft_id);
+                if self.is_old {
+                    remove_turn_fields(&mut frame);
+                }
                 let frame = self.cluster_identity.address(frame);
                 let id = StreamId {
                     pod: self.number,

@@ -4,6 +4,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use sidelock::table::command::{Command, Policy};
 
+use crate::apps::plan::POPULAR_LOCK;
 use crate::transcript;
 use crate::world::{PODS, World};
 
@@ -11,6 +12,18 @@ use crate::world::{PODS, World};
 const PREFIXES: [&str; 6] = ["", "a", "b", "d", "d0", "job-"];
 
 impl World {
+    /// Before `finalize`, the leader drops the field, so call this again later.
+    pub fn group_waiters(&mut self) {
+        let team = self.pods[0].team();
+        self.propose(Command::SetPolicy {
+            prefix: format!("{team}{POPULAR_LOCK}").into(),
+            policy: Some(Policy {
+                groups_waiters: true,
+                ..Policy::default()
+            }),
+        });
+    }
+
     pub fn change_policy(&mut self) {
         let rng = &mut self.rng;
         let team = self.pods[rng.random_range(0..PODS)].team();
@@ -20,6 +33,9 @@ impl World {
             (policy.after, policy.order_enforced) = (vec![format!("{team}a").into()], rng.random());
         }
         self.model.has_hold_policy |= policy.as_ref().is_some_and(|it| it.hold_max_ms.is_some());
+        if let Some(policy) = &mut policy {
+            policy.groups_waiters = self.turn_order.allows_grouping;
+        }
         let command = Command::SetPolicy {
             prefix: format!("{team}{name}").into(),
             policy,

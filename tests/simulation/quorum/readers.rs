@@ -95,7 +95,7 @@ impl World {
             let index = group.applied_table().read(|_, index| index);
             let mut replies = Vec::new();
             let names = std::slice::from_ref(name);
-            if reader.resolve_delegations(names).await.is_ok() {
+            if reader.resolve_delegations(names, None).await.is_ok() {
                 let verify = |token| reader.read(|table| table.verify_token(name, token));
                 replies.extend(
                     expected

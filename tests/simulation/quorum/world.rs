@@ -21,6 +21,7 @@ use crate::faults::Faults;
 use crate::guarded_data::GuardedData;
 use crate::invariants::answers::Answer;
 use crate::invariants::policies::PolicyCheck;
+use crate::invariants::turn_order::TurnOrder;
 use crate::invariants::waiters::{UnblockedWaiters, WaiterCheck};
 use crate::invariants::{agreement, leadership, leftovers, sessions, votes};
 use crate::liveness::PossibleVoters;
@@ -84,6 +85,7 @@ pub struct World {
     pub checks_progress: bool,
     pub connections: Connections,
     unblocked_waiters: UnblockedWaiters,
+    pub turn_order: TurnOrder,
     policy_check: PolicyCheck,
     pub leader: Option<usize>,
     /// The index of the last log entry that any node has applied so far.
@@ -169,6 +171,7 @@ impl World {
             checks_progress: false,
             connections: Connections::default(),
             unblocked_waiters: UnblockedWaiters::default(),
+            turn_order: TurnOrder::default(),
             policy_check: PolicyCheck::default(),
             leader: None,
             greatest_applied_index: 0,
@@ -335,7 +338,9 @@ impl World {
             is_due
         });
         let (model, connections) = (&self.model, &self.connections);
+        let mut turn_order = std::mem::take(&mut self.turn_order);
         let checked = self.newest_table(|table| {
+            turn_order.observe(table)?;
             leftovers::check(now, model, table)?;
             // The quarantine after a restore closes all locks.
             match table.closures().next().is_some() {
@@ -353,6 +358,7 @@ impl World {
             .transpose()
             .unwrap_or_else(|broken| panic!("at {now}: {broken}"));
         self.unblocked_waiters = checked.unwrap_or_default();
+        self.turn_order = turn_order;
         self.coverage
             .add("unblocked_waiters", self.unblocked_waiters.count());
     }

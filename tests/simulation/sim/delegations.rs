@@ -1,4 +1,4 @@
-//! Delegations under jobs that arrive at random, whether or not the earlier ones are done: rules S22 and S23.
+//! Delegations under jobs that arrive at random, whether or not the earlier ones are done: rules S22 to S25.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,9 +12,11 @@ use sidelock_sidecar::service::{ClaimAnswer, ClaimError, ClaimRequest};
 use sidelock_table::Effect;
 use sidelock_table::claim::Mode;
 use sidelock_table::id::ClaimId;
+use sidelock_table::version::NEWEST;
 use sidelock_testkit::sidecar::test_bench::{id, waiting};
 
 use crate::number;
+use crate::turns::grouping_policy;
 use crate::world::{PODS, World};
 
 const WAIT_MS: u64 = 1_000;
@@ -41,6 +43,7 @@ struct Outcome {
     local: u64,
     failed: u64,
     waited_ms: u64,
+    longest_wait_ms: u64,
 }
 
 struct Jobs {
@@ -49,12 +52,19 @@ struct Jobs {
     waiting: BTreeMap<(usize, CallerId), (u64, Job)>,
     releases: BTreeSet<(u64, usize, ClaimId)>,
     outcome: Outcome,
+    /// Of several runs.
+    total: Outcome,
 }
 
 impl Jobs {
     fn new(seed: u64) -> Self {
+        Self::of_version(seed, NEWEST)
+    }
+
+    fn of_version(seed: u64, table_version: u32) -> Self {
         Self {
-            world: World::for_load(seed),
+            world: World::for_load_at(seed, table_version),
+            total: Outcome::default(),
             waiting: BTreeMap::new(),
             releases: BTreeSet::new(),
             outcome: Outcome::default(),
@@ -78,7 +88,11 @@ impl Jobs {
             }
             self.world.step_under_load();
         }
-        std::mem::take(&mut self.outcome)
+        let outcome = std::mem::take(&mut self.outcome);
+        self.total.granted += outcome.granted;
+        self.total.failed += outcome.failed;
+        self.total.longest_wait_ms = self.total.longest_wait_ms.max(outcome.longest_wait_ms);
+        outcome
     }
 
     fn start(&mut self, job: Job) {
@@ -128,6 +142,7 @@ impl Jobs {
                 self.outcome.granted += 1;
                 self.outcome.local += u64::from(view.granted_locally);
                 self.outcome.waited_ms += time - since;
+                self.outcome.longest_wait_ms = self.outcome.longest_wait_ms.max(time - since);
                 self.releases
                     .insert((time + job.hold_ms, job.pod, view.claim_id));
             }
@@ -269,4 +284,145 @@ fn a_busy_lock_returns_to_its_rate_after_an_interruption() {
         (0..PODS).for_each(|pod| jobs.world.connect(pod));
         expect_recovery(&mut jobs, "a failover");
     }
+}
+
+#[test]
+fn a_burst_after_a_rest_starts_with_its_delegation() {
+    let mut jobs = Jobs::new(number("SIDELOCK_SEED", 0));
+    let next = |_: &mut StdRng| job(0, 0, Mode::Exclusive);
+    jobs.run(1_000, 100, next);
+    for (rest_ms, expected) in [(3_000, 199), (50_000, 199), (70_000, 0)] {
+        jobs.run(rest_ms, 0, next);
+        assert_eq!(jobs.delegations(), 0);
+        (0..200).for_each(|_| jobs.start(job(0, 0, Mode::Exclusive)));
+        let burst = jobs.run(500, 0, next);
+        assert_eq!(
+            (burst.granted, burst.local),
+            (200, expected),
+            "after {rest_ms} ms"
+        );
+    }
+}
+
+impl Jobs {
+    /// Each worker claims lock 0 again as soon as it has released it. Calls `each_ms` before each step.
+    fn run_workers(
+        &mut self,
+        pods: &[usize],
+        hold_ms: u64,
+        mut each_ms: impl FnMut(&mut Self),
+    ) -> Outcome {
+        for _ in 0..3_000 {
+            for (pod, workers) in pods.iter().enumerate() {
+                let waiting = self.waiting.keys().filter(|it| it.0 == pod).count();
+                let holding = self.releases.iter().filter(|it| it.1 == pod).count();
+                for _ in waiting + holding..*workers {
+                    self.start(Job {
+                        hold_ms,
+                        ..job(pod, 0, Mode::Exclusive)
+                    });
+                }
+            }
+            each_ms(self);
+            self.run(1, 0, |_| unreachable!("no job arrives"));
+        }
+        std::mem::take(&mut self.total)
+    }
+}
+
+fn workers(version: u32, is_grouped: bool, pods: &[usize], hold_ms: u64) -> Outcome {
+    let mut jobs = Jobs::of_version(number("SIDELOCK_SEED", 0), version);
+    if is_grouped {
+        jobs.world.apply(&grouping_policy("lock-"));
+    }
+    // At first, no two neighbours in the queue belong to one pod.
+    for pod in (0..PODS).cycle().take(PODS * pods[PODS - 1]) {
+        jobs.start(Job {
+            hold_ms,
+            ..job(pod, 0, Mode::Exclusive)
+        });
+        jobs.world.step_under_load();
+    }
+    let outcome = jobs.run_workers(pods, hold_ms, |_| ());
+    println!("version {version}, grouped {is_grouped}, {pods:?}, {hold_ms} ms: {outcome:?}");
+    assert_eq!(outcome.failed, 0);
+    outcome
+}
+
+#[test]
+fn the_waiters_of_one_pod_share_a_commit() {
+    let [before, now] = [6, NEWEST].map(|version| workers(version, false, &[30, 1, 1], 1).granted);
+    assert!(now >= 3 * before);
+    let [before, now] = [6, NEWEST].map(|version| workers(version, false, &[1, 1, 1], 1).granted);
+    assert!(now >= before);
+}
+
+#[test]
+fn grouped_waiters_overtake_others_within_the_bounds() {
+    let [strict, grouped] = [false, true].map(|it| workers(NEWEST, it, &[8, 8, 8], 1));
+    assert!(
+        grouped.granted >= 3 * strict.granted && grouped.longest_wait_ms <= strict.longest_wait_ms
+    );
+
+    // One waiter is ahead of another pod's, and 30 are behind it.
+    let mut jobs = Jobs::new(0);
+    jobs.world.apply(&grouping_policy("lock-"));
+    for pod in [2, 0, 1].into_iter().chain([0; 30]) {
+        let hold_ms = if pod == 2 { 60 } else { 20 };
+        jobs.start(Job {
+            hold_ms,
+            ..job(pod, 0, Mode::Exclusive)
+        });
+        jobs.run(1, 0, |_| unreachable!("no job arrives"));
+    }
+    while jobs.waiting.keys().any(|it| it.0 == 1) {
+        jobs.run(1, 0, |_| unreachable!("no job arrives"));
+    }
+    assert_eq!(
+        jobs.total.granted,
+        1 + 5 + 1,
+        "a turn of 100 ms has five holds"
+    );
+}
+
+/// The cluster alone serves 166 jobs a second.
+#[test]
+fn the_backlog_behind_another_pods_hold_clears_at_nearly_the_delegated_rate() {
+    let mut jobs = Jobs::new(number("SIDELOCK_SEED", 0));
+    let next = |_: &mut StdRng| Job {
+        request: waiting("lock-0", 30_000),
+        hold_ms: 1,
+        pod: 0,
+    };
+    jobs.run(2_000, 300, next);
+    jobs.start(Job {
+        hold_ms: 1_000,
+        ..job(1, 0, Mode::Exclusive)
+    });
+    jobs.run(1_700, 300, next);
+    let after = jobs.run(300, 300, next);
+    assert!(
+        after.local == after.granted && after.longest_wait_ms < 20,
+        "{after:?}"
+    );
+}
+
+#[test]
+fn turns_pause_while_each_holder_is_read() {
+    let mut jobs = Jobs::new(0);
+    let name = job(0, 0, Mode::Exclusive).request.locks[0].name.clone();
+    let mut turns = BTreeSet::new();
+    let outcome = jobs.run_workers(&[30, 1, 1], 3, |jobs| {
+        for claim in jobs.world.table.delegations_of(&name) {
+            turns.insert(claim);
+            jobs.world.send_effect(&Effect::ResolveRequested { claim });
+        }
+    });
+    assert!(
+        (1..outcome.granted / 15).contains(&(turns.len() as u64)),
+        "{} turns, {outcome:?}",
+        turns.len()
+    );
+    let outcome = jobs.run_workers(&[30, 1, 1], 1, |_| ());
+    assert!(outcome.granted > 1_000, "turns come back: {outcome:?}");
 }

@@ -126,6 +126,7 @@ impl World {
                 wait: false,
                 metadata: BTreeMap::new(),
                 value: Some("v".into()),
+                accepts_turn: false,
             },
             ttl_ms: claim.request.ttl.as_millis() as u32,
             min_hold_ms: 0,

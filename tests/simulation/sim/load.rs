@@ -10,9 +10,13 @@ pub const COMMIT_MS: u64 = 6;
 
 impl World {
     pub fn for_load(seed: u64) -> Self {
+        Self::for_load_at(seed, NEWEST)
+    }
+
+    pub fn for_load_at(seed: u64, table_version: u32) -> Self {
         let mut world = Self::new(seed);
         (world.log.commit_ms, world.log.skips_checks) = (Some(COMMIT_MS), true);
-        world.apply(&Command::SetTableVersion(NEWEST));
+        world.apply(&Command::SetTableVersion(table_version));
         for pod in 0..PODS {
             world.pods[pod].clock_rate_ppm = 0;
             world.pods[pod].clock_offset_ms += 1_000;

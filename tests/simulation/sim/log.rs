@@ -177,6 +177,10 @@ impl World {
             self.count_command(command);
             let (reply, added) = self.table.apply(self.log.index, command);
             self.listings.step(&self.table, &added);
+            if !self.log.skips_checks {
+                let ordered = self.turn_order.observe(&self.table);
+                ordered.unwrap_or_else(|broken| panic!("at {}: {broken}", self.now));
+            }
             replies.push(reply);
             effects.extend(added);
         }
@@ -196,6 +200,14 @@ impl World {
     fn count_command(&mut self, command: &Command) {
         match command {
             Command::Operate(it) => {
+                if let Operation::Release(release) = &it.operation {
+                    let claim = ClaimRef {
+                        session: it.session,
+                        seq: release.claim,
+                    };
+                    self.coverage.kept_turns +=
+                        u64::from(release.keeps_turn && self.table.is_turn(claim));
+                }
                 self.log.counts.joins += u64::from(matches!(
                     it.operation,
                     Operation::Acquire(_)

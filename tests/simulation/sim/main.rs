@@ -21,6 +21,7 @@ mod rests;
 mod streams;
 use sidelock_testkit::sidecar::settings;
 use sidelock_testkit::sidecar::trace;
+mod turns;
 mod world;
 
 use rand::Rng;

@@ -6,6 +6,7 @@ use sidelock_leader::proposals::next_entry::{Proposal, RenewalPace};
 use sidelock_sidecar::cluster_client::codec;
 use sidelock_sidecar::lock_manager::state::CallerResponse;
 use sidelock_table::command::{Command, OpenSession, Renewal, SequencedOperation};
+use sidelock_testkit::sidecar::turn_order::remove_turn_fields;
 use sidelock_wire::v1;
 
 use crate::settings::TTL_MS;
@@ -110,7 +111,10 @@ impl World {
             };
             self.save_records(pod);
             let delay = self.delay(pod);
-            let frame = codec::encode(&frame, 0);
+            let mut frame = codec::encode(&frame, 0);
+            if self.old_pod == Some(pod) {
+                remove_turn_fields(&mut frame);
+            }
             self.trace.frame(self.now, pod, &frame);
             let one = &mut self.pods[pod];
             let after = one.to_core.back().map_or(0, |(due, _)| *due);

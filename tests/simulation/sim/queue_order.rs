@@ -228,8 +228,10 @@ fn a_lock_that_one_pod_contends_for_is_granted_locally() {
         [(1, 0, false), (3, 0, false), (1, 50, false), (1, 0, true)]
     {
         let mut healthy = HealthyWorld::new(0, version::NEWEST);
+        // With several priorities, that takes until the lowest one is served: up to 200 grants at any table version.
+        let steps = if priorities > 1 { 2 * STEPS } else { STEPS };
         for _ in 0..2 {
-            for _ in 0..STEPS {
+            for _ in 0..steps {
                 while healthy.live_claims() < 10 {
                     let rng = &mut healthy.world.rng;
                     let mode = if rng.random_ratio(shared_percent, 100) {

@@ -6,6 +6,7 @@ use sidelock_sidecar::ids::CallerId;
 use sidelock_sidecar::lock_manager::state::Completion;
 use sidelock_sidecar::service::{ClaimError, ReleaseAnswer};
 use sidelock_table::id::ClaimId;
+use sidelock_testkit::sidecar::turn_order::may_be_served;
 
 use crate::world::World;
 
@@ -58,7 +59,8 @@ impl World {
             let id = &claim.info.claim_id;
             assert!(
                 !self.pods[pod].releases.complete.contains(id)
-                    || self.table.delegation_state(name).is_some(),
+                    || self.table.delegation_state(name).is_some()
+                    || may_be_served(&self.table, name),
                 "at {}: pod {pod} has answered the release of {id}, but the table has {name:?}: {claim:?}",
                 self.now
             );

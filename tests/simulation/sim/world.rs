@@ -14,6 +14,7 @@ use sidelock_sidecar::recovery::record::SavedState;
 use sidelock_table::Table;
 use sidelock_table::claim::LockRequest;
 use sidelock_table::id::{ClaimId, SessionId};
+use sidelock_testkit::sidecar::turn_order::TurnOrder;
 use sidelock_wire::v1;
 
 use crate::belief::Beliefs;
@@ -74,6 +75,9 @@ pub struct Coverage {
     pub stalls: u64,
     /// Entries that began while another was in flight.
     pub overlaps: u64,
+    pub turn_faults: u64,
+    /// Turns whose first claim was cancelled before they reached the sidecar.
+    pub kept_turns: u64,
 }
 
 impl Coverage {
@@ -135,6 +139,9 @@ pub struct World {
     pub next_claim: u64,
     /// Whether apps also use short leases and `min_hold`.
     pub has_short_leases: bool,
+    /// This sidecar acts like one before 0.7.0.
+    pub old_pod: Option<usize>,
+    pub turn_order: TurnOrder,
     pub coverage: Coverage,
     pub trace: Trace,
 }
@@ -198,6 +205,8 @@ impl World {
             renewed: BTreeMap::new(),
             next_claim: 0,
             has_short_leases: false,
+            old_pod: None,
+            turn_order: TurnOrder::default(),
             coverage: Coverage::default(),
             trace: Trace::default(),
         }

@@ -122,6 +122,7 @@ impl Workload {
                     cause: EndCause::Released,
                     waited_ms: 1,
                     held_ms: 2,
+                    keeps_turn: false,
                 })
             }
             Some(_) | None => {
@@ -163,6 +164,7 @@ fn acquire(which: usize, seq: Seq, name: LockName, shared: bool) -> Acquire {
         wait: true,
         metadata: BTreeMap::from([("app".into(), "test".into())]),
         value: None,
+        accepts_turn: false,
     }
 }
 

@@ -8,3 +8,4 @@ pub mod refuser;
 pub mod settings;
 pub mod test_bench;
 pub mod trace;
+pub mod turn_order;

@@ -71,6 +71,7 @@ impl ClaimRequest {
             wait: self.wait,
             metadata: BTreeMap::new(),
             value: None,
+            accepts_turn: false,
         }
     }
 }
@@ -262,6 +263,7 @@ pub fn release(claim: ClaimRef) -> Operation {
         cause: EndCause::Released,
         waited_ms: 0,
         held_ms: 0,
+        keeps_turn: false,
     })
 }
 

@@ -147,6 +147,7 @@ fn end_lock_delay() -> LargestCommand {
         cause: EndCause::LeaseExpired,
         waited_ms: 0,
         held_ms: 0,
+        keeps_turn: false,
     });
     let (_, effects) = test.operate(dead, death);
     let end = effects.into_iter().find_map(|effect| match effect {

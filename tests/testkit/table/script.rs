@@ -256,6 +256,7 @@ impl Script {
                     wait: words.contains(&"wait"),
                     metadata: BTreeMap::new(),
                     value: None,
+                    accepts_turn: false,
                 };
                 let session = self.session(session);
                 let operate = self.operate(session, Operation::Acquire(acquire));
@@ -274,6 +275,7 @@ impl Script {
                     cause: cause(words.get(1).unwrap_or(&"released"))?,
                     waited_ms: 1,
                     held_ms: 2,
+                    keeps_turn: false,
                 });
                 Command::Operate(self.operate(claim.session, release))
             }

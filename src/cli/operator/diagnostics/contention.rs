@@ -10,6 +10,9 @@ use crate::cli::print;
 use crate::config::limits::{CONTENDED_DEFAULT, CONTENDED_MAX};
 use crate::views::contention::ContendedLockBody;
 
+/// Below this total, hand-overs are not worth a hint.
+const HANDOVER_MS_MIN: u64 = 1_000;
+
 /// List the locks for which claims waited longest
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -44,10 +47,30 @@ pub async fn run(args: Args) -> CommandResult {
         let lock: ContendedLockBody = parse(it).ok()?;
         Some((lock.wait_ms, lock.refused_tries))
     });
-    match request.prints_json() {
-        true => print::json(&report),
-        false => report.print_table(lock_row, &format!("no contention in the last {window}")),
+    if request.prints_json() {
+        return print::json(&report);
     }
+    let code = report.print_table(lock_row, &format!("no contention in the last {window}"))?;
+    if let Some(hint) = report
+        .items()?
+        .iter()
+        .find_map(|it| grouping_hint(&it.item))
+    {
+        print::note(&hint);
+    }
+    Ok(code)
+}
+
+/// Grouping can help only if several claims of one pod wait.
+fn grouping_hint(lock: &ContendedLockBody) -> Option<String> {
+    let is_slow = lock.handover_ms > lock.hold_ms.max(HANDOVER_MS_MIN) && lock.waiters_max >= 3;
+    is_slow.then(|| {
+        format!(
+            "hand-overs of {:?} took {}, which is longer than its holds. If its pods have several waiters each, a policy with `group_waiters: true` makes it faster",
+            lock.lock,
+            print::format_millis(Some(lock.handover_ms)),
+        )
+    })
 }
 
 fn lock_row(item: ContendedLockBody) -> Row {
@@ -61,4 +84,25 @@ fn lock_row(item: ContendedLockBody) -> Row {
         ("HOLDS", item.holds.to_string()),
         ("HELD", print::format_millis(Some(item.hold_ms))),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grouping_is_suggested_if_hand_overs_take_most_of_a_busy_locks_time() {
+        for (handover_ms, hold_ms, waiters_max, expected) in [
+            (8_000, 1_000, 30, true),
+            (8_000, 10_000, 30, false),
+            (8_000, 1_000, 1, false),
+            (80, 10, 30, false),
+        ] {
+            let lock = serde_json::json!({
+                "lock": "a", "wait_ms": 1, "waits": 1, "wait_max_ms": 1, "waiters": 0, "waiters_max": waiters_max, "holds": 1,
+                "hold_ms": hold_ms, "handover_ms": handover_ms, "recalls": 0, "overcount_ms": 0, "samples": [],
+            });
+            assert_eq!(grouping_hint(&parse(&lock).unwrap()).is_some(), expected);
+        }
+    }
 }

@@ -23,6 +23,7 @@ pub struct Placement {
     revision: Revision,
     is_missing: bool,
     may_be_queued: bool,
+    accepts_turn: bool,
 }
 
 impl Placement {
@@ -69,6 +70,15 @@ impl Placement {
     /// Whether the request allowed the cluster to queue the claim.
     pub fn may_be_queued(&self) -> bool {
         self.may_be_queued
+    }
+
+    /// Whether the request allowed the cluster to grant the claim as a turn, and no grant has arrived.
+    pub fn accepts_turn(&self) -> bool {
+        self.accepts_turn
+    }
+
+    pub fn set_accepts_turn(&mut self, accepts_turn: bool) {
+        self.accepts_turn = accepts_turn;
     }
 
     /// Only the store moves a claim, because it has an index of the numbers.

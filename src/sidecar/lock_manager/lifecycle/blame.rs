@@ -88,7 +88,9 @@ impl Step<'_> {
 
     /// The first holder under the delegation of a waiter's lock.
     fn local_holder(&self, key: ClaimKey, waiter: &Claim) -> Option<IndexedHold> {
-        let lock = self.delegations.find(&waiter.request.locks.first()?.name)?;
+        let lock = self
+            .delegations
+            .find_held(&waiter.request.locks.first()?.name)?;
         let holder = lock.holders.first().filter(|it| it.key != key)?;
         let claim = self.claims.get(holder.key)?;
         let ClaimPhase::Held { since, .. } = claim.phase else {

@@ -89,6 +89,7 @@ impl Step<'_> {
             wait: true,
             metadata: BTreeMap::new(),
             value: None,
+            accepts_turn: false,
         });
         let seq = self.send(operation, OperationPurpose::Notify);
         self.abandon_grant(seq);

@@ -37,7 +37,12 @@ impl Step<'_> {
                     }
                     self.end_claim(key, Ending::Enforced(cause));
                 }
-                NextTimeout::HoldLimit => self.end_claim(key, Ending::Enforced(EndCause::MaxHold)),
+                NextTimeout::HoldLimit => {
+                    if claim.has_missed_all_renewals() {
+                        self.cancel_waiters_of_frozen_client(key);
+                    }
+                    self.end_claim(key, Ending::Enforced(EndCause::MaxHold));
+                }
                 NextTimeout::DrainDeadline if claim.is_watched() => self.note_use_in_drain(key),
                 NextTimeout::DrainDeadline => self.end_claim(key, Ending::Drained),
                 NextTimeout::MinHold => {

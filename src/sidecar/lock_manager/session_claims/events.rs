@@ -49,6 +49,7 @@ impl Step<'_> {
     fn handle_claim_event(&mut self, seq: Seq, event: Effect) -> Option<()> {
         match (event, self.delegations.find_by_seq(seq)) {
             (Effect::Granted(grant), _) => self.handle_cluster_grant(seq, grant, None)?,
+            (Effect::Delegated(it), _) if !it.turn.is_empty() => self.handle_turn(it)?,
             (Effect::Delegated(it), _) => {
                 self.handle_cluster_grant(seq, it.grant, Some(it.block))?
             }

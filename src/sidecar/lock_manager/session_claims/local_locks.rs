@@ -1,5 +1,6 @@
 //! Carries out the actions that follow from a change of a lock at this sidecar: grants, requests, returns.
 
+use super::turns::offer_turn;
 use crate::claims::claim::{Claim, QueueReport};
 use crate::claims::parts::callers::Callers;
 use crate::claims::store::Claims;
@@ -29,9 +30,10 @@ impl Step<'_> {
             }
             LockAction::Wait(waiter) => self.queue_or_refuse(waiter),
             LockAction::Abandon(request) => self.abandon_grant(request),
-            LockAction::Return { lock, ended } => {
-                if let (Some(seq), Some(key)) = (self.return_delegation(lock), ended) {
-                    self.claims.change_placement(key, |it| it.await_return(seq));
+            LockAction::Return { lock, ended } => self.return_after(lock, ended),
+            LockAction::ContinueTurn { lock, ended } => {
+                if self.continue_turn(lock).is_none() {
+                    self.return_after(lock, ended);
                 }
             }
             LockAction::HandOver(lock) => _ = self.hand_over_lock(lock),
@@ -52,6 +54,13 @@ impl Step<'_> {
                     self.send(operation, OperationPurpose::Notify);
                 }
             }
+        }
+    }
+
+    /// The release of `ended` is complete when the cluster has the delegation back.
+    fn return_after(&mut self, lock: LocalLockId, ended: Option<ClaimKey>) {
+        if let (Some(seq), Some(key)) = (self.return_delegation(lock), ended) {
+            self.claims.change_placement(key, |it| it.await_return(seq));
         }
     }
 
@@ -197,7 +206,7 @@ impl Step<'_> {
             return;
         };
         self.session.assign_seq_now(target, |seq| {
-            let claim = self.claims.start_request(key, seq)?;
+            let claim = start_request(self.claims, self.delegations, key, seq)?;
             let operation = Operation::AcquireReserved {
                 acquire: claim.to_acquire(self.name_prefix, true)?,
                 request,
@@ -256,14 +265,14 @@ pub fn build_request(
 ) -> Option<TracedOperation> {
     match target {
         RequestTarget::Claim(key) => {
-            let claim = claims.start_request(key, seq)?;
+            let claim = start_request(claims, delegations, key, seq)?;
             let acquire = claim.to_acquire(name_prefix, claim.would_wait())?;
             Some((Operation::Acquire(acquire), claim.trace.traceparent.clone()))
         }
         RequestTarget::LocalLock(lock) => {
             let would_wait = |key| claims.would_wait(key);
             let request = delegations.start_request(lock, seq, would_wait)?;
-            let claim = claims.get(request.named_claim)?;
+            let claim = offer_turn(claims, delegations, request.named_claim)?;
             let operation = Operation::Delegate {
                 acquire: claim.to_acquire(name_prefix, request.may_be_queued)?,
                 block_size: FIRST_BLOCK_TOKENS,
@@ -271,6 +280,16 @@ pub fn build_request(
             Some((operation, claim.trace.traceparent.clone()))
         }
     }
+}
+
+fn start_request<'a>(
+    claims: &'a mut Claims,
+    delegations: &Delegations,
+    key: ClaimKey,
+    seq: Seq,
+) -> Option<&'a Claim> {
+    claims.start_request(key, seq)?;
+    offer_turn(claims, delegations, key)
 }
 
 fn retains_holders() -> bool {

@@ -6,3 +6,4 @@ mod reconcile;
 mod releases;
 mod replies;
 mod session_changes;
+mod turns;

@@ -124,15 +124,18 @@ impl Step<'_> {
                 holders.entry(delegation).or_default().push(key);
             }
         }
-        for listed in &snapshot.claims {
-            let seq = listed.claim.seq;
-            if listed.delegation.is_some() {
-                let latest = inherited.latest_tokens.get(&seq).copied();
-                let keys = holders.remove(&seq).unwrap_or_default();
-                self.return_inherited_delegation(seq, latest.unwrap_or_default(), &keys);
-            } else {
-                self.end_inherited_claim(seq);
-            }
+        // The table may still have the holder of a turn as a waiter. After the return, that would be a deadlock.
+        let (delegations, plain): (Vec<_>, Vec<_>) = snapshot
+            .claims
+            .iter()
+            .partition(|it| it.delegation.is_some());
+        for listed in plain {
+            self.end_inherited_claim(listed.claim.seq);
+        }
+        for seq in delegations.into_iter().map(|it| it.claim.seq) {
+            let latest = inherited.latest_tokens.get(&seq).copied();
+            let keys = holders.remove(&seq).unwrap_or_default();
+            self.return_inherited_delegation(seq, latest.unwrap_or_default(), &keys);
         }
     }
 

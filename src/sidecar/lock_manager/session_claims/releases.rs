@@ -21,6 +21,9 @@ use sidelock_table::reply::PreviousState;
 impl Step<'_> {
     /// Reports the end of a claim to the cluster.
     pub fn send_release(&mut self, claim: Seq, cause: EndCause, waited: Duration, held: Duration) {
+        let key = self.claims.key_by_seq(claim);
+        let keeps_turn =
+            key.is_some_and(|key| self.claims.is(key, |it| it.placement.accepts_turn()));
         if self.recovery.is_pending() {
             return; // The end is reported when its list is compared with the inherited claims.
         }
@@ -29,6 +32,7 @@ impl Step<'_> {
             cause,
             waited_ms: millis(waited),
             held_ms: millis(held),
+            keeps_turn,
         });
         self.send(release, OperationPurpose::Release(claim));
     }
@@ -44,6 +48,9 @@ impl Step<'_> {
     pub fn handle_release_reply(&mut self, seq: Seq, found: Option<PreviousState>) {
         let key = self.claims.key_by_seq(seq);
         self.claims.forget_seq(seq);
+        if found.is_none() {
+            self.release_unused_turn(seq);
+        }
         let mut result = Ok(ReleaseAnswer::Released);
         if let Some(key) = key.filter(|_| found == Some(PreviousState::Gone))
             && self.claims.revoke_released(key)

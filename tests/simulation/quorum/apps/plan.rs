@@ -20,6 +20,7 @@ const JOB_LOCKS: [&str; 8] = [
 ];
 /// Mostly the apps of one pod want these, so they are delegated, and sometimes recalled.
 const POD_LOCKS: [[&str; 2]; PODS] = [["d0", "d3"], ["d1", "d4"], ["d2", "d5"]];
+pub const POPULAR_LOCK: &str = POD_LOCKS[0][0];
 /// All are shorter than the quarantine after a restore.
 const TTLS_MS: [u64; 4] = [500, 1_500, 4_000, 6_000];
 
@@ -119,6 +120,17 @@ impl Plan {
             }
         }
         plan.verifies = plan.work_us > plan.renewal_us.end && rng.random_ratio(2, 3);
+        plan
+    }
+
+    /// One of many short tasks that want the same lock.
+    pub fn on_popular_lock(rng: &mut StdRng) -> Self {
+        let mut plan = Self::on_hot_locks(rng, Kind::Session);
+        plan.suit_delegation();
+        plan.request.locks[0].name = lock_name(POPULAR_LOCK);
+        plan.request.wait = Duration::from_micros(any_scale(rng, 100_000, 5));
+        plan.patience_us = rng.random_ratio(1, 5).then(|| any_scale(rng, 20_000, 4));
+        plan.work_us = any_scale(rng, 2_000, 4);
         plan
     }
 

@@ -156,6 +156,7 @@ impl RedisClient {
                 wait: false,
                 metadata: BTreeMap::new(),
                 value: self.plan.request.value.clone(),
+                accepts_turn: false,
             },
             ttl_ms: millis_u32(self.ttl),
             min_hold_ms: 0,

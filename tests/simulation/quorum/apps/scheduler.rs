@@ -48,6 +48,17 @@ impl World {
         }
     }
 
+    /// Several tasks of a random pod want the same lock, so that they get it in a turn.
+    pub fn start_tasks_on_popular_lock(&mut self) {
+        let pod = self.rng.random_range(0..PODS);
+        for _ in 0..self.rng.random_range(1..6) {
+            if self.apps.running.len() < RUNNING_MAX && self.pods[pod].paused_until <= self.now_us {
+                let plan = Plan::on_popular_lock(&mut self.rng);
+                self.start_app(pod, plan);
+            }
+        }
+    }
+
     /// An app of a random pod claims one of the locks that all apps want.
     pub fn start_app_on_hot_locks(&mut self, kind: Kind) {
         let (pod, plan) = (

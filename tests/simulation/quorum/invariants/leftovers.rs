@@ -6,6 +6,7 @@ use std::time::Duration;
 use sidelock::sidecar::lock_manager::state::LockManager;
 use sidelock::table::Table;
 
+use super::turn_order::may_be_served;
 use crate::connections::Connections;
 use crate::model::{ClaimNumber, Kind, Model, ModelClaim, NEVER, Remainder, at_most_us};
 use crate::settings::TTL_MS;
@@ -46,7 +47,8 @@ fn longest_stay(claim: &ModelClaim) -> Duration {
 pub fn check(now: u64, model: &Model, table: &Table) -> Result<(), String> {
     for (name, lock) in table.locks_after(None) {
         let claims = lock.holders.claims().chain(lock.queue.claims());
-        let claims = claims.filter(|it| table.delegation_state(**it).is_none());
+        let claims = claims
+            .filter(|it| table.delegation_state(**it).is_none() && !may_be_served(table, **it));
         for record in claims.filter_map(|it| table.claim(*it)) {
             if let Some(claim) = ClaimNumber::of(&record.info).map(|it| &model[it])
                 && !claim.may_exist(now)

@@ -10,5 +10,6 @@ pub mod leftovers;
 pub mod policies;
 pub mod read_only;
 pub mod sessions;
+pub use sidelock_testkit::sidecar::turn_order;
 pub mod votes;
 pub mod waiters;

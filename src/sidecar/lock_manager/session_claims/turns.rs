@@ -1,0 +1,137 @@
+//! Serves the waiters of a turn: rule S24 of `docs/internals/protocol.md`.
+//!
+//! A waiter is a claim of the cluster until its grant, and holds under the delegation from then on.
+
+use std::time::Duration;
+
+use crate::claims::claim::Claim;
+use crate::claims::store::Claims;
+use crate::delegations::local_lock::{EndReport, LocalLock};
+use crate::delegations::store::Delegations;
+use crate::ids::{ClaimKey, LocalLockId};
+use crate::lock_manager::step::Step;
+use crate::session::operation_queue::OperationPurpose;
+use crate::telemetry_event::TelemetryEvent;
+use sidelock_mutants::{self as mutants, Mutant};
+use sidelock_table::claim::{EndCause, Mode};
+use sidelock_table::command::Operation;
+use sidelock_table::id::{Seq, Token};
+use sidelock_table::reply::DelegationGrant;
+
+impl Step<'_> {
+    /// The cluster has granted a claim as a turn. `None` if the grant is outdated.
+    pub fn handle_turn(&mut self, turn: DelegationGrant) -> Option<()> {
+        let (seq, token) = (turn.grant.claim.seq, *turn.grant.tokens.first()?);
+        if let Some(lock) = self.delegations.find_by_seq(seq) {
+            self.delegations.get(lock)?.request()?;
+            self.hand_over_lock(lock);
+        }
+        let key = self.claims.key_by_seq(seq)?;
+        let claim = self.claims.get(key)?;
+        // Without the flag, a release may be under way that ends the delegation.
+        let can_start = (claim.placement.accepts_turn() || ignores_releases())
+            && (claim.has_ended() || is_alone(self.claims, claim))
+            && self.session.may_grant(self.now);
+        if !can_start {
+            return self.handle_cluster_grant(seq, turn.grant, Some(turn.block));
+        }
+        let name = claim.request.locks.first()?.name.clone();
+        let unused = claim.has_ended().then(|| EndReport {
+            claim_info: claim.info(),
+            cause: EndCause::GrantTooLate,
+            waited: claim.waited.unwrap_or_default(),
+            held: Duration::ZERO,
+            ended_at: self.now,
+        });
+        self.claims.claim_if_newer(seq, turn.grant.revision)?;
+        let lock = self.delegations.start_turn(self.now, name, turn, key);
+        if unused.is_none() {
+            self.grant_in_turn(key, lock, token);
+            return Some(());
+        }
+        self.telemetry
+            .record(|| TelemetryEvent::LocalGrantUndelivered);
+        self.delegations.leave(self.now, lock, key, unused);
+        Some(())
+    }
+
+    /// Grants a free lock to the next waiter of its turn. `None` if the turn is over.
+    pub fn continue_turn(&mut self, lock: LocalLockId) -> Option<()> {
+        let (seq, claim, key) = loop {
+            let seq = self.delegations.pop_waiter_of_turn(self.now, lock)?;
+            // A request for an ordinary delegation may get it once the turn is over.
+            if self.delegations.find_by_seq(seq).is_some() {
+                return None;
+            }
+            let key = self.claims.key_by_seq(seq);
+            let claim = key.and_then(|key| self.claims.get(key));
+            // The withdrawal reaches the table before the turn ends.
+            let stays = |it: &&Claim| it.is_waiting() && !it.is_withdrawing();
+            if let Some((claim, key)) = claim.filter(stays).zip(key) {
+                break (seq, claim, key);
+            }
+        };
+        if !is_alone(self.claims, claim) {
+            return None;
+        }
+        let waited = self.now.since(claim.requested_at);
+        let hand_over = self
+            .delegations
+            .hand_over_in_turn(self.now, lock, (key, seq), waited)?;
+        let token = hand_over.token;
+        self.send(
+            Operation::HandOverInTurn(hand_over),
+            OperationPurpose::Notify,
+        );
+        self.grant_in_turn(key, lock, token);
+        Some(())
+    }
+
+    fn grant_in_turn(&mut self, key: ClaimKey, lock: LocalLockId, token: Token) {
+        self.claims.withdraw_request(key);
+        self.claims.place_at_local_lock(key, lock);
+        if let Some(facts) = self
+            .delegations
+            .get(lock)
+            .and_then(LocalLock::facts_of_turn)
+        {
+            self.claims.note_local_grant(self.now, key, facts);
+        }
+        self.handle_grant(key, vec![token]);
+    }
+
+    /// The cluster has kept a turn whose first claim was cancelled. Ends it, unless it is in use.
+    pub fn release_unused_turn(&mut self, seq: Seq) {
+        if self.delegations.find_by_seq(seq).is_none() {
+            self.abandon_grant(seq);
+        }
+    }
+}
+
+/// Notes in a claim whether the request that is about to leave accepts a turn. A claim for an election holds for too long to gain
+/// anything.
+pub fn offer_turn<'a>(
+    claims: &'a mut Claims,
+    delegations: &Delegations,
+    key: ClaimKey,
+) -> Option<&'a Claim> {
+    let claim = claims.get(key)?;
+    let request = &claim.request;
+    let accepts_turn = delegations.can_grant(request)
+        && request.locks[0].mode == Mode::Exclusive
+        && claim.would_wait()
+        && !request.is_candidate()
+        && is_alone(claims, claim);
+    claims.change_placement(key, |it| it.set_accepts_turn(accepts_turn));
+    claims.get(key)
+}
+
+/// Only the cluster can find deadlocks, so it must grant the claims of an owner that has several.
+fn is_alone(claims: &Claims, claim: &Claim) -> bool {
+    claims.of_owner(&claim.request).nth(1).is_none()
+        || mutants::is_active(Mutant::TurnHidesDeadlock)
+}
+
+fn ignores_releases() -> bool {
+    mutants::is_active(Mutant::ReleasedTurnUsed)
+}

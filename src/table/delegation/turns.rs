@@ -1,0 +1,239 @@
+//! Turns: delegations for the waiters of one sidecar that are next in the queue. See rules S24 and S25 of
+//! `docs/internals/protocol.md`.
+//!
+//! This is lock cohorting (Dice, Marathe and Shavit, 2012). A turn is as safe as any delegation, because it is one. Its waiters stay
+//! in the queue until the sidecar reports that it has served them, so a turn can end at any moment without costing anybody a place.
+
+use std::sync::Arc;
+
+use crate::apply::claim_lifecycle::EndDetails;
+use crate::apply::queue_scheduler::rank_of;
+use crate::claim::{EndCause, LockRequest, Mode};
+use crate::collections::holders::Holder;
+use crate::collections::lock_queue::{LockQueue, QueuePosition};
+use crate::command::{Acquire, TurnHandOver};
+use crate::id::{ClaimRef, LockName, Revision, Seq, Token};
+use crate::reply::{DelegationGrant, Grant, OperationReply};
+use crate::state::apply_context::ApplyContext;
+use crate::state::delegation_state::{DelegationState, Recall};
+use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimRecord, ClaimStage, HistoryEvent, Table};
+use crate::state::record_details::{RecordTime, saturate};
+use crate::version::Feature;
+use sidelock_mutants::{self as mutants, Mutant};
+
+/// How many waiters the table looks at for one turn. The fastest apps take about as long for them as a turn may last.
+pub const TURN_WAITERS_MAX: usize = 512;
+/// How many waiters of one turn may overtake others, if a policy groups them.
+pub const GROUPED_WAITERS_MAX: usize = 64;
+
+impl Table {
+    /// Whether a claim is a delegation that has begun as a turn.
+    pub fn is_turn(&self, claim: ClaimRef) -> bool {
+        let stage = self.claim(claim).map(|it| &it.stage);
+        matches!(stage, Some(ClaimStage::Holding { is_turn: true, .. }))
+    }
+
+    /// The lock of a claim that holds only one.
+    pub fn held_lock(&self, claim: ClaimRef) -> Option<&LockName> {
+        let claim = self.claim(claim).filter(|it| it.position().is_none())?;
+        (claim.locks.len() == 1).then(|| &claim.locks[0].name)
+    }
+
+    /// Whether a new claim can be part of a turn.
+    pub(crate) fn can_join_turn(&self, claim: ClaimRef, acquire: &Acquire) -> bool {
+        acquire.accepts_turn
+            && self.has(Feature::Turns)
+            && !claim.is_durable()
+            && matches!(&*acquire.locks, [only] if only.mode == Mode::Exclusive)
+    }
+
+    /// The position of a waiter that can be part of a turn.
+    pub(crate) fn position_for_turn(&self, claim: ClaimRef) -> Option<QueuePosition> {
+        match self.claim(claim)?.stage {
+            ClaimStage::Waiting {
+                position,
+                accepts_turn: true,
+                ..
+            } => Some(position),
+            ClaimStage::Waiting { .. } | ClaimStage::Holding { .. } => None,
+        }
+    }
+
+    /// Makes a turn of the grant to the waiter at `position`, if its sidecar has waiters that can share it.
+    pub(crate) fn start_turn(
+        &mut self,
+        context: &mut ApplyContext,
+        grant: &Grant,
+        locks: &[LockRequest],
+        position: QueuePosition,
+    ) -> Option<DelegationGrant> {
+        let turn = self.waiters_of_turn(context, grant.claim, &locks[0], position);
+        let size = saturate(turn.len());
+        if size == 0 || self.allowed_block_size(locks, size) < size {
+            return None;
+        }
+        if self.is_delegation_paused(locks) {
+            return None;
+        }
+        let block = self.counters.reserve_tokens(size.into())?;
+        let claim = self.claims.get_mut(&grant.claim).expect(CLAIM_IS_LIVE);
+        if let ClaimStage::Holding { is_turn, .. } = &mut claim.stage {
+            *is_turn = true;
+        }
+        let recall = Recall::None;
+        self.set_delegation_state(grant.claim, DelegationState::Granted { block, recall });
+        self.add_details(grant.revision, |record| record.is_delegation = true);
+        let grant = grant.clone();
+        Some(DelegationGrant { grant, block, turn })
+    }
+
+    fn waiters_of_turn(
+        &self,
+        context: &mut ApplyContext,
+        first: ClaimRef,
+        wanted: &LockRequest,
+        position: QueuePosition,
+    ) -> Vec<Seq> {
+        let mut turn = Vec::new();
+        let queue = self.lock(&wanted.name).map(|lock| &lock.queue);
+        let Some(queue) = queue.filter(|it| self.leaves_room_for_turn(it, first)) else {
+            return turn;
+        };
+        let policy = self.policy_of(&wanted.name);
+        let is_grouped = policy.is_some_and(|(_, policy)| policy.groups_waiters);
+        let mut overtakes_left = match is_grouped || mutants::is_active(Mutant::TurnOvertakes) {
+            true => GROUPED_WAITERS_MAX,
+            false => 0,
+        };
+        let mut has_passed = false;
+        let behind = queue.range(position, QueuePosition::LAST);
+        for waiter in behind.take(TURN_WAITERS_MAX) {
+            let is_own = waiter.claim.session == first.session;
+            has_passed |= !is_own;
+            let is_over = has_passed && overtakes_left == 0
+                || is_own && self.position_for_turn(waiter.claim).is_none();
+            if is_over || !context.budget.spend(1) {
+                break;
+            }
+            if is_own {
+                overtakes_left -= usize::from(has_passed);
+                turn.push(waiter.claim.seq);
+            }
+        }
+        turn
+    }
+
+    /// Whether all waiters have the priority of this holder, and none is a try. Otherwise the table must make each grant itself, to
+    /// serve a higher priority first, and to count how often a lower one is overtaken.
+    fn leaves_room_for_turn(&self, queue: &LockQueue, holder: ClaimRef) -> bool {
+        let rank = rank_of(self.claims[&holder].info.priority);
+        let mut ends = queue.first().into_iter().chain(queue.last());
+        !queue.has_tries()
+            && (ends.all(|it| it.position.rank == rank)
+                || mutants::is_active(Mutant::TurnIgnoresPriorities))
+    }
+
+    /// Whether a holder is a turn that the waiters in this queue do not recall.
+    pub(crate) fn is_undisturbed_turn(&self, holder: ClaimRef, queue: &LockQueue) -> bool {
+        self.is_turn(holder) && self.leaves_room_for_turn(queue, holder)
+    }
+
+    /// Applies [`crate::command::Operation::HandOverInTurn`].
+    pub(crate) fn hand_over_in_turn(
+        &mut self,
+        context: &mut ApplyContext,
+        turn: ClaimRef,
+        hand_over: &TurnHandOver,
+    ) -> OperationReply {
+        let next = ClaimRef {
+            seq: hand_over.next,
+            ..turn
+        };
+        if self.is_valid_hand_over(turn, next, hand_over.token) {
+            let waiter = self.claims[&next].clone();
+            self.record_hand_over(context, turn, next, hand_over);
+            let details = EndDetails {
+                is_recorded: false,
+                ..EndDetails::new(EndCause::Released)
+            };
+            self.end_claim(context, next, details);
+            self.replace_holder(turn, *waiter, hand_over.token);
+        } else if next != turn && self.claim(next).is_some() {
+            // An operator has broken the turn. The sidecar has ended this claim, whatever the table has granted it since.
+            self.end_silently(context, next, EndCause::GrantTooLate);
+        }
+        OperationReply::Acknowledged
+    }
+
+    fn is_valid_hand_over(&self, turn: ClaimRef, next: ClaimRef, token: Token) -> bool {
+        let Some(DelegationState::Granted { block, .. }) = self.delegation_state(turn) else {
+            return false;
+        };
+        let holder = &self.claims[&turn];
+        let newest = self.lock(&holder.locks[0].name).map(|it| it.newest_tokens);
+        self.is_turn(turn)
+            && self.position_for_turn(next).is_some()
+            && self.claims[&next].locks == holder.locks
+            && (block.first()..=block.last()).contains(&Some(token))
+            && newest.is_some_and(|it| it.any < Some(token))
+    }
+
+    /// Writes the same records as a release and a grant in the cluster.
+    fn record_hand_over(
+        &mut self,
+        context: &mut ApplyContext,
+        turn: ClaimRef,
+        next: ClaimRef,
+        hand_over: &TurnHandOver,
+    ) {
+        let ClaimStage::Holding {
+            tokens, granted_at, ..
+        } = &self.claims[&turn].stage
+        else {
+            unreachable!("a turn holds its lock");
+        };
+        let time = self.time_in_turn(context.time, *granted_at, hand_over.turn_age_ms);
+        let ended = HistoryEvent::Ended {
+            tokens: tokens.clone(),
+            cause: hand_over.cause,
+            waited_ms: Some(hand_over.waited_ms),
+            held_ms: Some(hand_over.held_ms),
+            note: Arc::default(),
+        };
+        let revision = self.record_event(context, turn, ended);
+        self.add_details(revision, |record| record.time = time);
+        let tokens = Arc::new([hand_over.token]);
+        let revision = self.record_event(context, next, HistoryEvent::Granted { tokens });
+        self.add_details(revision, |record| {
+            record.time = time;
+            record.waited_ms = saturate(hand_over.next_waited_ms);
+            record.is_delegation = true;
+        });
+    }
+
+    /// Many hand-overs share one log entry, whose time is later than theirs.
+    fn time_in_turn(&self, entry: RecordTime, granted_at: Revision, age_ms: u64) -> RecordTime {
+        let first = self.history.get(&granted_at);
+        match (entry, first.map(|it| it.details.time)) {
+            (RecordTime::At(now), Some(RecordTime::At(start))) => {
+                RecordTime::At(start.saturating_add(age_ms).min(now))
+            }
+            _ => entry,
+        }
+    }
+
+    /// From now on, the turn shows this claim as its holder. Its number and the revision of its grant stay.
+    fn replace_holder(&mut self, turn: ClaimRef, waiter: ClaimRecord, token: Token) {
+        let mut claim = self.remove_claim(turn);
+        (claim.info, claim.extras) = (waiter.info, waiter.extras);
+        if let ClaimStage::Holding { tokens, .. } = &mut claim.stage {
+            *tokens = Arc::new([token]);
+        }
+        let lock = self.lock_or_insert(&claim.locks[0].name);
+        if let Some(holder) = lock.holders.remove(&turn) {
+            lock.holders.insert(Holder { token, ..holder });
+        }
+        lock.newest_tokens.record_grant(Mode::Exclusive, token);
+        self.add_claim(turn, claim);
+    }
+}

@@ -214,8 +214,10 @@ mutants! {
     BurstForgotten by "sim a_burst_after_a_rest_starts_with_its_delegation",
     /// A turn takes the later waiters of its sidecar without a policy that allows it.
     TurnOvertakes by "sim turns_keep_the_order_of_the_queue",
-    /// A turn goes on while a claim of another priority waits.
-    TurnIgnoresPriorities by "rules another_priority_recalls_a_turn_and_prevents_the_next",
+    /// A turn goes on while a claim of a higher priority waits.
+    TurnIgnoresPriorities by "rules only_a_higher_priority_recalls_a_turn",
+    /// A turn overtakes a lower priority more often than single grants could.
+    TurnDelaysPromotion by "rules turns_grant_in_the_same_order_as_single_hand_overs",
     /// A turn serves all its waiters, however long that takes.
     EndlessTurn by "sim grouped_waiters_overtake_others_within_the_bounds",
     /// A turn serves a waiter whose owner has another claim.

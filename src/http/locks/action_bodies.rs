@@ -72,7 +72,8 @@ pub struct VerifyResultBody<'a> {
     pub current: bool,
     /// Whether the claim with this token holds the lock now.
     pub held: bool,
-    /// The latest fencing token of this lock; absent if the cluster remembers none.
+    /// The latest fencing token of this lock; absent if the cluster remembers none. For a shared lock or a semaphore, a sidecar
+    /// with a delegation may have issued a later one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 42)]
     pub newest: Option<u64>,

@@ -203,7 +203,9 @@ impl Table {
         };
         let previous_state = match claim.stage {
             ClaimStage::Waiting { .. } => PreviousState::Waiting,
-            ClaimStage::Holding { is_turn: true, .. } if keeps_turn(release) => {
+            ClaimStage::Holding {
+                turn_rank: Some(_), ..
+            } if keeps_turn(release) => {
                 return OperationReply::Acknowledged;
             }
             ClaimStage::Holding { .. } => PreviousState::Held,
@@ -416,6 +418,8 @@ impl Table {
         self.wait_changes.record(claim_ref);
         self.start_lease(context, claim_ref, grant.revision);
         let delegated = self.grant_delegation(&grant, &locks);
+        // A claim that this grant has promoted is next.
+        let position_for_turn = position_for_turn.filter(|_| !has_promoted);
         let turn = || self.start_turn(context, &grant, &locks, position_for_turn?);
         let effect = match delegated.or_else(turn) {
             Some(delegated) => Effect::Delegated(delegated),
@@ -583,7 +587,7 @@ impl Table {
             granted_at: revision,
             held_before_ms: 0,
             break_requested: false,
-            is_turn: false,
+            turn_rank: None,
         };
         self.dirty_keys.insert(StoredKey::Claim(claim_ref));
         let has_promoted = self.count_overtakes(context, &requests, priority, position.arrival);

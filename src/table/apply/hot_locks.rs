@@ -202,9 +202,9 @@ impl Table {
     /// The locks of a claim that has to wait, and that recalls nothing.
     fn joined_queues<'a>(&self, acquire: &'a Acquire) -> Option<&'a [LockRequest]> {
         let position = self.next_position(acquire.info.priority);
-        let is_in_turn = |lock: &Lock| lock.holders.first().is_some_and(|it| self.is_turn(*it));
+        let turn_rank = |lock: &Lock| self.turn_rank(*lock.holders.first()?);
         let may_recall = |lock: &Lock| match lock.queue.last() {
-            Some(last) if last.position.rank != position.rank && is_in_turn(lock) => true,
+            Some(_) if Some(position.rank) < turn_rank(lock) => true,
             Some(last) => {
                 last.mode.limit().is_none() && self.delegation_state(last.claim).is_some()
             }

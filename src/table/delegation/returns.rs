@@ -336,7 +336,7 @@ impl Table {
                 granted_at: self.counters.revision,
                 held_before_ms: retained.held_ms,
                 break_requested: false,
-                is_turn: false,
+                turn_rank: None,
             },
         };
         // The claim holds already, so the quota cannot refuse it.

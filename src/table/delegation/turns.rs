@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use crate::apply::claim_lifecycle::EndDetails;
-use crate::apply::queue_scheduler::rank_of;
+use crate::apply::queue_scheduler::{OVERTAKES_MAX, rank_of};
 use crate::claim::{EndCause, LockRequest, Mode};
 use crate::collections::holders::Holder;
-use crate::collections::lock_queue::{LockQueue, QueuePosition};
+use crate::collections::lock_queue::{LockQueue, QueuePosition, QueuedClaim};
 use crate::command::{Acquire, TurnHandOver};
-use crate::id::{ClaimRef, LockName, Revision, Seq, Token};
+use crate::id::{ClaimRef, LockName, PRIORITY_MAX, Revision, Seq, Token};
 use crate::reply::{DelegationGrant, Grant, OperationReply};
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, Recall};
@@ -29,8 +29,14 @@ pub const GROUPED_WAITERS_MAX: usize = 64;
 impl Table {
     /// Whether a claim is a delegation that has begun as a turn.
     pub fn is_turn(&self, claim: ClaimRef) -> bool {
-        let stage = self.claim(claim).map(|it| &it.stage);
-        matches!(stage, Some(ClaimStage::Holding { is_turn: true, .. }))
+        self.turn_rank(claim).is_some()
+    }
+
+    pub(crate) fn turn_rank(&self, claim: ClaimRef) -> Option<u8> {
+        match self.claim(claim)?.stage {
+            ClaimStage::Holding { turn_rank, .. } => turn_rank,
+            ClaimStage::Waiting { .. } => None,
+        }
     }
 
     /// The lock of a claim that holds only one.
@@ -67,7 +73,7 @@ impl Table {
         locks: &[LockRequest],
         position: QueuePosition,
     ) -> Option<DelegationGrant> {
-        let turn = self.waiters_of_turn(context, grant.claim, &locks[0], position);
+        let turn = self.waiters_of_turn(context, grant.claim, &locks[0].name, position);
         let size = saturate(turn.len());
         if size == 0 || self.allowed_block_size(locks, size) < size {
             return None;
@@ -77,8 +83,8 @@ impl Table {
         }
         let block = self.counters.reserve_tokens(size.into())?;
         let claim = self.claims.get_mut(&grant.claim).expect(CLAIM_IS_LIVE);
-        if let ClaimStage::Holding { is_turn, .. } = &mut claim.stage {
-            *is_turn = true;
+        if let ClaimStage::Holding { turn_rank, .. } = &mut claim.stage {
+            *turn_rank = Some(position.rank);
         }
         let recall = Recall::None;
         self.set_delegation_state(grant.claim, DelegationState::Granted { block, recall });
@@ -91,51 +97,80 @@ impl Table {
         &self,
         context: &mut ApplyContext,
         first: ClaimRef,
-        wanted: &LockRequest,
+        name: &LockName,
         position: QueuePosition,
     ) -> Vec<Seq> {
         let mut turn = Vec::new();
-        let queue = self.lock(&wanted.name).map(|lock| &lock.queue);
-        let Some(queue) = queue.filter(|it| self.leaves_room_for_turn(it, first)) else {
+        let queue = self.lock(name).map(|lock| &lock.queue);
+        let Some(queue) = queue.filter(|it| !disturbs_turn(it, position.rank)) else {
             return turn;
         };
-        let policy = self.policy_of(&wanted.name);
-        let is_grouped = policy.is_some_and(|(_, policy)| policy.groups_waiters);
-        let mut overtakes_left = match is_grouped || mutants::is_active(Mutant::TurnOvertakes) {
+        let is_grouped = self
+            .policy_of(name)
+            .is_some_and(|(_, it)| it.groups_waiters);
+        let mut groupings_left = match is_grouped || mutants::is_active(Mutant::TurnOvertakes) {
             true => GROUPED_WAITERS_MAX,
             false => 0,
         };
+        let mut promotions = None;
         let mut has_passed = false;
-        let behind = queue.range(position, QueuePosition::LAST);
-        for waiter in behind.take(TURN_WAITERS_MAX) {
+        for waiter in queue
+            .range(position, start_of(position.rank.saturating_add(1)))
+            .take(TURN_WAITERS_MAX)
+        {
             let is_own = waiter.claim.session == first.session;
             has_passed |= !is_own;
-            let is_over = has_passed && overtakes_left == 0
+            let is_over = has_passed && groupings_left == 0
                 || is_own && self.position_for_turn(waiter.claim).is_none();
             if is_over || !context.budget.spend(1) {
                 break;
             }
             if is_own {
-                overtakes_left -= usize::from(has_passed);
+                groupings_left -= usize::from(has_passed);
                 turn.push(waiter.claim.seq);
+                let promotions = promotions.get_or_insert_with(|| self.next_promotions(queue));
+                if self.causes_promotion(promotions, waiter) {
+                    break;
+                }
             }
         }
         turn
     }
 
-    /// Whether all waiters have the priority of this holder, and none is a try. Otherwise the table must make each grant itself, to
-    /// serve a higher priority first, and to count how often a lower one is overtaken.
-    fn leaves_room_for_turn(&self, queue: &LockQueue, holder: ClaimRef) -> bool {
-        let rank = rank_of(self.claims[&holder].info.priority);
-        let mut ends = queue.first().into_iter().chain(queue.last());
-        !queue.has_tries()
-            && (ends.all(|it| it.position.rank == rank)
-                || mutants::is_active(Mutant::TurnIgnoresPriorities))
+    /// The first waiter of each priority, which has been overtaken most often, and how many more overtakes promote it.
+    fn next_promotions(&self, queue: &LockQueue) -> Vec<(QueuePosition, u32)> {
+        let first_of = |rank| queue.range(start_of(rank), start_of(rank + 1)).next();
+        let firsts = (0..=PRIORITY_MAX).filter_map(|priority| first_of(rank_of(priority)));
+        let left = firsts.filter_map(|first| match self.claims[&first.claim].stage {
+            ClaimStage::Waiting { overtakes, .. } => {
+                Some((first.position, OVERTAKES_MAX.saturating_sub(overtakes)))
+            }
+            ClaimStage::Holding { .. } => None,
+        });
+        left.collect()
+    }
+
+    /// Counts the grant to a waiter in advance. The promoted claim would be next, so the turn must end there.
+    fn causes_promotion(
+        &self,
+        promotions: &mut [(QueuePosition, u32)],
+        waiter: &QueuedClaim,
+    ) -> bool {
+        let rank = rank_of(self.claims[&waiter.claim].info.priority);
+        let mut is_due = false;
+        for (first, left) in promotions {
+            if first.rank > rank && first.arrival < waiter.position.arrival {
+                *left = left.saturating_sub(1);
+                is_due |= *left == 0;
+            }
+        }
+        is_due && !mutants::is_active(Mutant::TurnDelaysPromotion)
     }
 
     /// Whether a holder is a turn that the waiters in this queue do not recall.
     pub(crate) fn is_undisturbed_turn(&self, holder: ClaimRef, queue: &LockQueue) -> bool {
-        self.is_turn(holder) && self.leaves_room_for_turn(queue, holder)
+        self.turn_rank(holder)
+            .is_some_and(|rank| !disturbs_turn(queue, rank))
     }
 
     /// Applies [`crate::command::Operation::HandOverInTurn`].
@@ -157,6 +192,8 @@ impl Table {
                 ..EndDetails::new(EndCause::Released)
             };
             self.end_claim(context, next, details);
+            let arrival = waiter.position().map_or(0, |it| it.arrival);
+            self.count_overtakes(context, &waiter.locks, waiter.info.priority, arrival);
             self.replace_holder(turn, *waiter, hand_over.token);
         } else if next != turn && self.claim(next).is_some() {
             // An operator has broken the turn. The sidecar has ended this claim, whatever the table has granted it since.
@@ -236,4 +273,14 @@ impl Table {
         lock.newest_tokens.record_grant(Mode::Exclusive, token);
         self.add_claim(turn, claim);
     }
+}
+
+/// Whether a queue has a claim that must not wait for a turn of this rank: one of a higher priority, a promoted one, or a try.
+fn disturbs_turn(queue: &LockQueue, rank: u8) -> bool {
+    let is_passed = queue.first().is_some_and(|it| it.position.rank < rank);
+    queue.has_tries() || is_passed && !mutants::is_active(Mutant::TurnIgnoresPriorities)
+}
+
+fn start_of(rank: u8) -> QueuePosition {
+    QueuePosition { rank, arrival: 0 }
 }

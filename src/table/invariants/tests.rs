@@ -51,7 +51,7 @@ fn holding(first_token: u64, locks: usize) -> ClaimStage {
         granted_at: Revision(3),
         held_before_ms: 0,
         break_requested: false,
-        is_turn: false,
+        turn_rank: None,
     }
 }
 

@@ -306,8 +306,8 @@ pub enum ClaimStage {
         held_before_ms: u64,
         /// Whether an operator has requested the release of the claim.
         break_requested: bool,
-        /// Whether the claim is a delegation for other waiters; see [`crate::delegation::turns`].
-        is_turn: bool,
+        /// Set if the claim is a [turn](crate::delegation::turns): the rank of its waiters in the queue.
+        turn_rank: Option<u8>,
     },
 }
 

@@ -431,7 +431,7 @@ convert_struct!(FreeLock <=> disk::FreeLock {
 
 convert_oneof!(ClaimStage <=> disk::claim::Stage, in Claim {
     Waiting { position: rank + arrival, overtakes, accepts_turn } <=> Waiting(disk::Waiting),
-    Holding { tokens, granted_at, held_before_ms, break_requested, is_turn } <=> Holding(disk::Holding),
+    Holding { tokens, granted_at, held_before_ms, break_requested, turn_rank } <=> Holding(disk::Holding),
 });
 
 convert_struct!(DeferredQueue <=> disk::DeferredQueue { since, resume_at: rank + arrival });
@@ -457,12 +457,12 @@ fields! {
     QuotaKey as disk::Quota:
         |(identity, prefix)| disk::Quota { identity: identity.encode(), prefix: prefix.encode() },
         |_, quota| Ok((quota.identity.into(), quota.prefix.into()));
+    u8 as u32:
+        |rank| (*rank).into(),
+        |field, rank| Self::try_from(rank).or_else(|_| invalid(field, FieldProblem::Range));
     QueuePosition as (u32, u64):
         |position| (position.rank.into(), position.arrival),
-        |field, (rank, arrival)| match u8::try_from(rank) {
-            Ok(rank) => Ok(Self { rank, arrival }),
-            Err(_) => invalid(field, FieldProblem::Range),
-        };
+        |field, (rank, arrival)| Ok(Self { rank: Field::decode(field, rank)?, arrival });
 }
 
 fn encode_lock(

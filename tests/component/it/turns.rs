@@ -56,7 +56,7 @@ async fn the_order_the_history_and_the_contention_of_turns_are_what_the_apps_saw
         .iter()
         .map(|it| json!([it["event"], it["claim_id"], it["locks"][0]["token"]]));
     let expected = grants.iter().flat_map(|it| {
-        ["granted", "released"].map(|event| json!([event, it["claim_id"], it["token"]]))
+        ["granted", "ended"].map(|event| json!([event, it["claim_id"], it["token"]]))
     });
     assert_eq!(Vec::from_iter(seen), Vec::from_iter(expected));
 

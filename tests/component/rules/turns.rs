@@ -1,5 +1,7 @@
 //! Turns in the lock table.
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use sidelock_table::Table;
 use sidelock_table::delegation::turns::{GROUPED_WAITERS_MAX, TURN_WAITERS_MAX};
 use sidelock_table::id::*;
@@ -223,16 +225,60 @@ fn no_turn_begins_before_finalize_or_where_delegations_are_off() {
 }
 
 #[test]
-fn another_priority_recalls_a_turn_and_prevents_the_next() {
+fn only_a_higher_priority_recalls_a_turn() {
     for (own, other) in [(0, 1), (1, 0)] {
         let mut lock = Popular::new(NEWEST);
         let with = |priority| ClaimOptions { priority, ..WAIT };
-        let waiters = [0; 4].map(|pod| lock.join_with(pod, &[("a", X)], with(own)).0);
+        let waiters = [0; 2].map(|pod| lock.join_with(pod, &[("a", X)], with(own)).0);
         let turn = lock.start().expect("a turn");
         let (late, effects) = lock.join_with(1, &[("a", X)], with(other));
-        assert_eq!(recalls(&effects), [(waiters[0], false)]);
+        assert_eq!(recalls(&effects).len(), usize::from(other > own));
         let next = if other > own { late } else { waiters[1] };
         assert_eq!(grants(&lock.end(&turn)), [next]);
+    }
+}
+
+/// Serves a long queue with several priorities. Returns the order of the grants, and how many the table has made itself.
+fn serve_all(seed: u64, version: u32) -> (Vec<ClaimRef>, usize) {
+    let (mut lock, mut rng) = (Popular::new(version), StdRng::seed_from_u64(seed));
+    for _ in 0..300 {
+        let (pod, priority) = (
+            rng.random_ratio(1, 40),
+            [0, 1, 2, 2, 2][rng.random_range(0..5)],
+        );
+        lock.join_with(pod.into(), &[("a", X)], ClaimOptions { priority, ..WAIT });
+    }
+    let (mut order, mut commits) = (Vec::new(), 0);
+    let mut effects = lock.release(lock.holder, false).1;
+    loop {
+        if let Some(turn) = turn_in(&effects) {
+            order.push(turn.grant.claim);
+            for (seq, token) in turn.turn.iter().zip(tokens(turn.block)) {
+                let next = ClaimRef {
+                    seq: *seq,
+                    ..turn.grant.claim
+                };
+                lock.hand_over(&turn, next, token);
+                order.push(next);
+            }
+            effects = lock.end(&turn);
+        } else if let [next] = grants(&effects)[..] {
+            order.push(next);
+            effects = lock.release(next, false).1;
+        } else {
+            return (order, commits);
+        }
+        commits += 1;
+    }
+}
+
+#[test]
+fn turns_grant_in_the_same_order_as_single_hand_overs() {
+    for seed in 0..4 {
+        let (expected, single) = serve_all(seed, Feature::Turns.since() - 1);
+        let (order, commits) = serve_all(seed, NEWEST);
+        assert_eq!((order, single), (expected, 300), "seed {seed}");
+        assert!(commits < 60, "seed {seed}: {commits} commits");
     }
 }
 

@@ -45,7 +45,9 @@ impl TurnOrder {
             }
             self.hand_overs += 1;
             self.holders.insert(turn, (id, position));
-            let (Some(from), Some(to)) = (from, position) else {
+            // Both may have been promoted since the last state.
+            let Some((from, to)) = from.zip(position).filter(|(from, to)| from.rank == to.rank)
+            else {
                 continue;
             };
             let queue = &table.lock(&claim.locks[0].name).expect("it is held").queue;

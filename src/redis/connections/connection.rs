@@ -18,7 +18,7 @@ use crate::commands::server_info::{self, REDIS_VERSION};
 use crate::keys::keyspace::Caller;
 use crate::lua::script_call;
 use crate::pipeline::replies::ReplyQueue;
-use crate::pipeline::turn::CommandOrder;
+use crate::pipeline::ticket::CommandOrder;
 use crate::protocol::arguments::unknown_subcommand;
 use crate::protocol::reply::{Reply, Version};
 use crate::protocol::request::{Request, request_bytes};
@@ -282,8 +282,8 @@ impl Connection {
         Ok(Started::Reply(match action {
             Alone::Scan | Alone::Keys => return Ok(self.start_listing(action, name, request)),
             Alone::BlPop => {
-                let (places, turn) = (&executor.blocked_clients, self.order.push(&[]));
-                let reply = blocking::block(&executor.watchers, places, caller, turn, arguments)?;
+                let (places, ticket) = (&executor.blocked_clients, self.order.push(&[]));
+                let reply = blocking::block(&executor.watchers, places, caller, ticket, arguments)?;
                 self.barrier = Some(Barrier::BlPop(reply));
                 Reply::Several(Vec::new())
             }
@@ -293,7 +293,7 @@ impl Connection {
     }
 
     fn start_listing(&self, action: Alone, name: &'static str, request: Request) -> Started {
-        let (listing, turn) = (self.listing.clone(), self.order.push_listing());
+        let (listing, ticket) = (self.listing.clone(), self.order.push_listing());
         self.spawn(
             name,
             request_bytes(&request) + LISTING_BYTES,
@@ -305,7 +305,7 @@ impl Connection {
                             _ => listing.keys(&caller.prefix, &request[1]).await,
                         }
                     };
-                    executor.list(&turn, list).await
+                    executor.list(&ticket, list).await
                 })
             },
         )
@@ -364,9 +364,9 @@ impl Connection {
         if command.action.returns_values() {
             self.watched.record_read(&locks);
         }
-        let (turn, bytes) = (self.order.push(&locks), running_bytes(bytes, locks.len()));
+        let (ticket, bytes) = (self.order.push(&locks), running_bytes(bytes, locks.len()));
         Ok(self.spawn(command.name, bytes, |executor, caller| {
-            Box::pin(async move { executor.run_one(&caller, &turn, step).await })
+            Box::pin(async move { executor.run_one(&caller, &ticket, step).await })
         }))
     }
 
@@ -379,9 +379,9 @@ impl Connection {
         let (steps, bytes): (Arc<[Step]>, _) = (queue.steps.into(), queue.bytes);
         let mut locks = named_locks(&self.caller, &steps);
         locks.extend(watched.locks().cloned());
-        let (turn, to_run) = (self.order.push(&locks), steps.clone());
+        let (ticket, to_run) = (self.order.push(&locks), steps.clone());
         let execute = |executor: Arc<Executor>, caller: Caller| async move {
-            watched.execute(&executor, &caller, &turn, &to_run).await
+            watched.execute(&executor, &caller, &ticket, &to_run).await
         };
         if steps.iter().any(|step| matches!(step, Step::Deferred(..))) {
             let outcome = execute(self.executor.clone(), self.caller.clone()).boxed();
@@ -433,11 +433,11 @@ impl Connection {
         let locks = keys.iter().map(|key| self.caller.lock_name(key));
         let locks: Vec<_> = locks.collect::<Result<_, _>>()?;
         let states = self.watched.add(&locks)?;
-        let turn = self.order.push(&locks);
+        let ticket = self.order.push(&locks);
         let bytes = running_bytes(request_bytes(keys), locks.len());
         Ok(self.spawn("WATCH", bytes, |executor, _| {
             Box::pin(async move {
-                states.record(executor.read(&turn, locks).await?);
+                states.record(executor.read(&ticket, locks).await?);
                 Ok(Reply::OK)
             })
         }))

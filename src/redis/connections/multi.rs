@@ -9,7 +9,7 @@ use crate::commands::key_commands::Keyless;
 use crate::keys::keyspace::Caller;
 use crate::keys::known_key::KnownKeys;
 use crate::lua::script_cache::Script;
-use crate::pipeline::turn::Turn;
+use crate::pipeline::ticket::Ticket;
 use crate::protocol::reply::Reply;
 use crate::transactions::executor::{Abort, Executor};
 use crate::transactions::step::Step;
@@ -119,11 +119,11 @@ impl Watched {
         self,
         executor: &Executor,
         caller: &Caller,
-        turn: &Turn,
+        ticket: &Ticket,
         steps: &Arc<[Step]>,
     ) -> Result<Vec<Reply>, Abort> {
         for lock in &self.locks {
-            turn.await_key(lock).await;
+            ticket.await_key(lock).await;
         }
         let states = std::mem::take(&mut *self.states.lock());
         // A `WATCH` has failed, so nobody knows whether its keys have changed.
@@ -134,6 +134,6 @@ impl Watched {
             compared: Some(Arc::new(self.compared)),
             ..caller.clone()
         };
-        executor.run(&caller, turn, steps, &states).await
+        executor.run(&caller, ticket, steps, &states).await
     }
 }

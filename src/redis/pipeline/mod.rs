@@ -2,4 +2,4 @@
 
 mod gate;
 pub mod replies;
-pub mod turn;
+pub mod ticket;

@@ -18,7 +18,7 @@ use crate::keys::remembered_keys::RememberedKeys;
 use crate::libraries::redlock;
 use crate::lua::interpreter::Budget;
 use crate::lua::script_cache::ScriptCache;
-use crate::pipeline::turn::Turn;
+use crate::pipeline::ticket::Ticket;
 use crate::protocol::reply::Reply;
 use crate::reports::refusals::{Refusal, RefusalReports};
 use crate::reports::spans::{self, TakeSpan};
@@ -87,13 +87,18 @@ impl Executor {
     }
 
     /// Runs a step outside of `MULTI`.
-    pub async fn run_one(&self, caller: &Caller, turn: &Turn, step: Step) -> Result<Reply, Reply> {
+    pub async fn run_one(
+        &self,
+        caller: &Caller,
+        ticket: &Ticket,
+        step: Step,
+    ) -> Result<Reply, Reply> {
         let Some(renewals) = step.split_renewals() else {
-            return self.run_whole(caller, turn, step).await;
+            return self.run_whole(caller, ticket, step).await;
         };
         let runs = renewals
             .into_iter()
-            .map(|step| self.run_whole(caller, turn, step));
+            .map(|step| self.run_whole(caller, ticket, step));
         let mut results = Vec::new();
         for reply in join_all(runs).await {
             match reply? {
@@ -104,9 +109,14 @@ impl Executor {
         Ok(Reply::Array(results))
     }
 
-    async fn run_whole(&self, caller: &Caller, turn: &Turn, step: Step) -> Result<Reply, Reply> {
+    async fn run_whole(
+        &self,
+        caller: &Caller,
+        ticket: &Ticket,
+        step: Step,
+    ) -> Result<Reply, Reply> {
         match self
-            .run(caller, turn, &Arc::from([step]), &KnownKeys::new())
+            .run(caller, ticket, &Arc::from([step]), &KnownKeys::new())
             .await
         {
             Ok(mut replies) => Ok(replies.remove(0)),
@@ -122,15 +132,15 @@ impl Executor {
     pub async fn run(
         &self,
         caller: &Caller,
-        turn: &Turn,
+        ticket: &Ticket,
         steps: &Arc<[Step]>,
         watched: &KnownKeys,
     ) -> Result<Vec<Reply>, Abort> {
         let locks = named_locks(caller, steps);
         for lock in &locks {
-            turn.await_key(lock).await;
+            ticket.await_key(lock).await;
         }
-        let mut known = self.recall(turn, locks);
+        let mut known = self.recall(ticket, locks);
         known.extend(watched.clone());
         // Whether the watched keys have certainly not changed before the last run.
         let mut are_watched_current = watched.is_empty();
@@ -156,9 +166,9 @@ impl Executor {
                 return Ok(replies);
             }
             compare_watched(&mut transaction, watched);
-            let sent = match shared_outcome(turn, &transaction) {
+            let sent = match shared_outcome(ticket, &transaction) {
                 Some(sent) => sent,
-                None => self.send(caller, turn, transaction).await?,
+                None => self.send(caller, ticket, transaction).await?,
             };
             match sent {
                 Sent::Applied(tokens) if keyspace.awaited_tokens().count() > 0 => {
@@ -272,7 +282,7 @@ impl Executor {
     async fn send(
         &self,
         caller: &Caller,
-        turn: &Turn,
+        ticket: &Ticket,
         transaction: Transaction,
     ) -> Result<Sent, Abort> {
         let is_read = transaction.changes.is_empty();
@@ -282,7 +292,7 @@ impl Executor {
         let span = TakeSpan::begin(caller, &transaction);
         let trace = span.as_ref().map(|span| span.context.clone());
         let result = self
-            .transact(turn, transaction, trace.unwrap_or_default())
+            .transact(ticket, transaction, trace.unwrap_or_default())
             .await;
         if let Some(span) = span {
             span.finish(&result);
@@ -325,7 +335,7 @@ impl Executor {
     }
 
     /// Reads keys, for `WATCH`.
-    pub async fn read(&self, turn: &Turn, names: Vec<LockName>) -> Result<KnownKeys, Reply> {
+    pub async fn read(&self, ticket: &Ticket, names: Vec<LockName>) -> Result<KnownKeys, Reply> {
         let version = Revision(0);
         let compares = names.into_iter().map(|lock| Compare::new(lock, version));
         let transaction = Transaction {
@@ -335,7 +345,7 @@ impl Executor {
             changes: Vec::new(),
         };
         let reply = self
-            .transact(turn, transaction, TraceContext::default())
+            .transact(ticket, transaction, TraceContext::default())
             .await
             .map_err(error_reply)?;
         let now = BootClock.now();
@@ -347,11 +357,11 @@ impl Executor {
     /// Sends a transaction in its turn, unless the time of its command is over.
     async fn transact(
         &self,
-        turn: &Turn,
+        ticket: &Ticket,
         transaction: Transaction,
         trace: TraceContext,
     ) -> Result<KeysReply, ClaimError> {
-        let mark = turn.await_send(&transaction).await;
+        let mark = ticket.await_send(&transaction).await;
         let send = async {
             loop {
                 match self
@@ -361,7 +371,7 @@ impl Executor {
                 {
                     // Nothing was sent. The connection's own commands may have used up the sidecar's limit.
                     Err(ClaimError::Unavailable(Unavailable::Overloaded { .. }))
-                        if turn.is_pipelined() =>
+                        if ticket.is_pipelined() =>
                     {
                         sleep(OVERLOAD_PAUSE).await;
                     }
@@ -371,15 +381,15 @@ impl Executor {
         };
         let mut send = std::pin::pin!(send);
         let mut may_have_effect = false;
-        while let Some(left) = self.time_left(turn) {
+        while let Some(left) = self.time_left(ticket) {
             if let Ok(result) = timeout(left, &mut send).await {
-                share_outcome(turn, mark, &transaction, &result);
-                turn.set_answered(!matches!(result, Err(ClaimError::Unavailable(_))));
+                share_outcome(ticket, mark, &transaction, &result);
+                ticket.set_answered(!matches!(result, Err(ClaimError::Unavailable(_))));
                 return result;
             }
             may_have_effect = !transaction.changes.is_empty();
         }
-        turn.set_answered(false);
+        ticket.set_answered(false);
         let error = self.timeout_error();
         Err(match may_have_effect {
             true => error.with_unknown_outcome(None).into(),
@@ -390,14 +400,14 @@ impl Executor {
     /// Runs `SCAN` or `KEYS` after all earlier commands, unless their failures have used up its time.
     pub async fn list(
         &self,
-        turn: &Turn,
+        ticket: &Ticket,
         listing: impl Future<Output = Result<Reply, Reply>>,
     ) -> Result<Reply, Reply> {
-        turn.await_all().await;
-        if self.time_left(turn).is_none() {
+        ticket.await_all().await;
+        if self.time_left(ticket).is_none() {
             return Err(error_reply(self.timeout_error().into()));
         }
-        listing.await.inspect(|_| turn.set_answered(true))
+        listing.await.inspect(|_| ticket.set_answered(true))
     }
 
     fn timeout_error(&self) -> Unavailable {
@@ -410,8 +420,8 @@ impl Executor {
     }
 
     /// The time until a command's deadline, or until the end of its extension. `None` once that is over.
-    fn time_left(&self, turn: &Turn) -> Option<Duration> {
-        let deadline = turn.waits_since() + ANSWER_TIMEOUT;
+    fn time_left(&self, ticket: &Ticket) -> Option<Duration> {
+        let deadline = ticket.waits_since() + ANSWER_TIMEOUT;
         let until = |end: Instant| Some(end.since(BootClock.now())).filter(|it| !it.is_zero());
         until(deadline).or_else(|| {
             let outage = self.sidecar.mode_view().outage?;
@@ -440,9 +450,9 @@ impl Executor {
     }
 
     /// A guess at the keys. If an earlier command has just found a holder, a try begins with a read, which waits for no disk.
-    fn recall(&self, turn: &Turn, locks: Vec<LockName>) -> KnownKeys {
+    fn recall(&self, ticket: &Ticket, locks: Vec<LockName>) -> KnownKeys {
         let known = locks.into_iter().filter_map(|lock| {
-            let key = match turn.last_state(&lock) {
+            let key = match ticket.last_state(&lock) {
                 Some((view, since)) => KnownKey::remembered(view, since),
                 None => self.known.lock().get(&lock)?.clone(),
             };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::pipeline::turn::{KeyReport, SendMark, Turn};
+use crate::pipeline::ticket::{KeyReport, SendMark, Ticket};
 use crate::protocol::reply::Reply;
 use sidelock_platform::clock::{BootClock, Clock, Instant};
 use sidelock_sidecar::service::ClaimError;
@@ -24,7 +24,7 @@ pub enum Sent {
 
 /// Passes the cluster's reply on to the later commands of the connection.
 pub fn share_outcome(
-    turn: &Turn,
+    ticket: &Ticket,
     mark: SendMark,
     transaction: &Transaction,
     result: &Result<KeysReply, ClaimError>,
@@ -33,13 +33,13 @@ pub fn share_outcome(
         (Ok(reply), _) => {
             for key in &reply.keys {
                 let report = || KeyReport::State(key.clone(), BootClock.now());
-                turn.share_report(mark, &key.lock, report);
+                ticket.share_report(mark, &key.lock, report);
             }
         }
         (
             Err(ClaimError::Held(_) | ClaimError::LockDelay { .. } | ClaimError::Closed { .. }),
             [compare],
-        ) => turn.share_report(mark, &compare.lock, || {
+        ) => ticket.share_report(mark, &compare.lock, || {
             KeyReport::TakeRefused(compare.version)
         }),
         (Err(_), _) => {}
@@ -48,11 +48,11 @@ pub fn share_outcome(
 
 /// Answers a transaction from the reply to an earlier command, if that reply shows that the transaction would change nothing.
 /// The transaction must have one key: the replies for several keys are from different times.
-pub fn shared_outcome(turn: &Turn, transaction: &Transaction) -> Option<Sent> {
+pub fn shared_outcome(ticket: &Ticket, transaction: &Transaction) -> Option<Sent> {
     let [compare] = &transaction.compares[..] else {
         return None;
     };
-    match turn.shared_report(&compare.lock)? {
+    match ticket.shared_report(&compare.lock)? {
         KeyReport::State(key, since) => {
             let is_unchanged = transaction.changes.is_empty() || key.version != compare.version;
             is_unchanged.then(|| Sent::Keys(vec![key], since))

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::watchers::Watchers;
 use crate::connections::caller::Caller;
 use crate::libraries::python_redis_lock::{SIGNAL, key_of_list};
-use crate::pipeline::turn::Turn;
+use crate::pipeline::ticket::Ticket;
 use crate::protocol::arguments::parse_float;
 use crate::protocol::reply::Reply;
 use sidelock_config::limits::REDIS_BLOCKED_CLIENTS_MAX;
@@ -25,7 +25,7 @@ pub fn block(
     watchers: &Arc<Watchers>,
     places: &Arc<Semaphore>,
     caller: &Caller,
-    turn: Turn,
+    ticket: Ticket,
     arguments: &[Bytes],
 ) -> Result<BoxFuture<'static, Reply>, Reply> {
     let list = arguments[0].clone();
@@ -47,7 +47,7 @@ pub fn block(
     let (watchers, lock) = (watchers.clone(), caller.lock_name(&key)?);
     Ok(Box::pin(async move {
         let _place = place;
-        turn.await_all().await;
+        ticket.await_all().await;
         let mut free = watchers.when_free(lock);
         match timeout(wait, free.next()).await {
             Ok(_) => Reply::Array(vec![Reply::Bulk(list), Reply::text(SIGNAL)]),

@@ -101,7 +101,7 @@ pub struct SendMark {
 
 /// The place of one command among those of its connection. Later commands go on when it is dropped.
 #[derive(Debug)]
-pub struct Turn {
+pub struct Ticket {
     order: CommandOrder,
     number: u64,
     arrived: Instant,
@@ -110,30 +110,30 @@ pub struct Turn {
 }
 
 impl CommandOrder {
-    /// The turn of a command that names these keys.
-    pub fn push(&self, keys: &[LockName]) -> Turn {
-        let turn = self.push_in(&[Stage::Unfinished, Stage::Unsent, Stage::Changing]);
+    /// The ticket of a command that names these keys.
+    pub fn push(&self, keys: &[LockName]) -> Ticket {
+        let ticket = self.push_in(&[Stage::Unfinished, Stage::Unsent, Stage::Changing]);
         let mut state = self.state();
         for key in keys {
-            state.join_key(turn.number, key);
+            state.join_key(ticket.number, key);
         }
         drop(state);
-        turn
+        ticket
     }
 
-    /// The turn of a command that may read any key.
-    pub fn push_listing(&self) -> Turn {
+    /// The ticket of a command that may read any key.
+    pub fn push_listing(&self) -> Ticket {
         self.push_in(&[Stage::Unfinished, Stage::Listing])
     }
 
-    fn push_in(&self, stages: &[Stage]) -> Turn {
+    fn push_in(&self, stages: &[Stage]) -> Ticket {
         let mut state = self.state();
         let number = state.arrivals;
         state.arrivals += 1;
         for stage in stages {
             state.stage(*stage).join(number);
         }
-        Turn {
+        Ticket {
             order: self.clone(),
             number,
             arrived: BootClock.now(),
@@ -160,7 +160,7 @@ impl OrderState {
     }
 }
 
-impl Turn {
+impl Ticket {
     /// Waits until all earlier commands have finished.
     pub async fn await_all(&self) {
         self.await_stage(Stage::Unfinished).await;
@@ -289,7 +289,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for Ticket {
     fn drop(&mut self) {
         let mut state = self.order.state();
         let answered_at = self.is_answered.get_mut().then(|| BootClock.now());
@@ -313,5 +313,5 @@ impl Drop for Turn {
 }
 
 #[cfg(test)]
-#[path = "turn_tests.rs"]
+#[path = "ticket_tests.rs"]
 mod tests;

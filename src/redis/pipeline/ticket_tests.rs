@@ -45,8 +45,8 @@ fn release(key: &str) -> Transaction {
     transaction(key, |id| Some(Change::Release { id }))
 }
 
-fn can_send(turn: &Turn, transaction: &Transaction) -> bool {
-    turn.await_send(transaction).now_or_never().is_some()
+fn can_send(ticket: &Ticket, transaction: &Transaction) -> bool {
+    ticket.await_send(transaction).now_or_never().is_some()
 }
 
 #[tokio::test]

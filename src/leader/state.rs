@@ -214,7 +214,8 @@ impl Leader {
         if table.has(Feature::PausedDelegations) {
             hints.undelegated_prefixes = self.delegation_pauses.prefixes();
             // For one entry, this also covers longer names. That costs them at most a commit.
-            let without_turns = self.turn_pauses.review(now, table, commands);
+            let is_attached = |session| self.expiry.is_attached(session);
+            let without_turns = self.turn_pauses.review(now, table, commands, is_attached);
             hints.undelegated_prefixes.extend(without_turns);
         }
         (hints != GrantHints::default()).then_some(Command::Hint(hints))

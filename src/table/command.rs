@@ -414,8 +414,8 @@ pub enum Operation {
     /// Returns a delegation. Local claims that still hold become plain claims in the same log entry. The first gets the
     /// seq of this operation, each further one the next seq. The session must not use these numbers again.
     ReturnDelegation(DelegationReturn),
-    /// Reports that a waiter of a turn has got the lock. Only a turn's sidecar sends this.
-    HandOverInTurn(TurnHandOver),
+    /// Reports a step of a turn. Only a turn's sidecar sends this.
+    ReportTurn(TurnReport),
     /// Reports that a local claim uses a delegated lock, because another sidecar waits for the answer.
     ReportInUse {
         /// The seq of the delegation.
@@ -478,7 +478,7 @@ impl Operation {
             Self::Acquire(_)
             | Self::AcquireReserved { .. }
             | Self::Delegate { .. }
-            | Self::HandOverInTurn(_)
+            | Self::ReportTurn(_)
             | Self::ReportInUse { .. }
             | Self::RefillTokens { .. }
             | Self::ReassignWaiter { .. }
@@ -507,19 +507,22 @@ pub struct Acquire {
     pub accepts_turn: bool,
 }
 
-/// The end of a holder in a turn, and the grant to the next waiter. The sidecar has made both already.
+/// The end of a holder in a turn, the grant to the next waiter, or both. The sidecar has made them already.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TurnHandOver {
+pub struct TurnReport {
     /// The seq of the delegation.
     pub turn: Seq,
     pub turn_age_ms: u64,
-    pub cause: EndCause,
-    pub waited_ms: u64,
-    pub held_ms: u64,
-    /// The seq of the waiter, which ends with this.
-    pub next: Seq,
-    pub next_waited_ms: u64,
+    pub ended: Option<EndedClaim>,
+    pub next: Option<ServedWaiter>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServedWaiter {
+    /// The seq of the waiter. It holds under the delegation from now on, so this number ends.
+    pub claim: Seq,
     pub token: Token,
+    pub waited_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

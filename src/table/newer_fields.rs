@@ -109,7 +109,7 @@ impl Operation {
             }
             Self::Release(release) => release.keeps_turn &= version >= Feature::Turns.since(),
             Self::RefillTokens { .. }
-            | Self::HandOverInTurn(_)
+            | Self::ReportTurn(_)
             | Self::Withdraw { .. }
             | Self::KeepMinHold(_)
             | Self::SetValue { .. }

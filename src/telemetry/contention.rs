@@ -179,7 +179,7 @@ impl ContentionTracker {
         });
     }
 
-    /// The cluster has passed an exclusive lock to a waiter.
+    /// The cluster has passed an exclusive lock to a session claim that waited.
     pub fn record_handover(&mut self, now: Instant, lock: &LockName, took: Duration) {
         self.update_windows(now, |interval| interval.record_handover(lock, took));
     }

@@ -93,6 +93,10 @@ impl ExpiryTimers {
         *self.stream_counts.entry(session).or_default() += 1;
     }
 
+    pub fn is_attached(&self, session: SessionId) -> bool {
+        self.stream_counts.contains_key(&session)
+    }
+
     pub fn record_detach(&mut self, session: SessionId) {
         if let Some(count) = self.stream_counts.remove(&session).filter(|it| *it > 1) {
             self.stream_counts.insert(session, count - 1);

@@ -91,8 +91,8 @@ pub struct ContendedLockBody<'a> {
     pub holds: u64,
     /// The total time that the lock was held.
     pub hold_ms: u64,
-    /// The total time that the cluster took to pass the lock to exclusive waiters. 0 with the scope `pod`. If this exceeds
-    /// `hold_ms`, a policy with `group_waiters` may help.
+    /// The total time that the cluster took to pass the lock to waiting session claims that are exclusive. 0 with the scope
+    /// `pod`. If this exceeds `hold_ms`, a policy with `group_waiters` may help.
     #[schema(required = false)]
     #[serde(default)]
     pub handover_ms: u64,

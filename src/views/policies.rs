@@ -298,7 +298,8 @@ impl PolicyBody {
         let is_undelegated = self.delegate == Some(false)
             || self.lock_delay_ms > Some(0)
             || self.max_claims.is_some()
-            || self.consent.is_some();
+            || self.consent.is_some()
+            || self.order == Some(OrderRule::Enforce);
         let of_grouping = (self.group_waiters == Some(true) && is_undelegated).then(|| {
             "has no effect, because this policy keeps its locks from being delegated".to_owned()
         });

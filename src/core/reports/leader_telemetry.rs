@@ -354,6 +354,7 @@ impl LeaderTelemetry {
         self.0.metrics.record_handover(handover_time, &exemplar);
         if let [lock] = &*record.locks
             && lock.mode == Mode::Exclusive
+            && !record.claim.is_durable()
         {
             let contention = &mut state.waits.contention;
             contention.record_handover(entry.now, &lock.name, handover_time);
@@ -418,7 +419,7 @@ pub fn operation_kind(operation: &Operation) -> &'static str {
         Operation::Release(_)
         | Operation::Withdraw { .. }
         | Operation::KeepMinHold(_)
-        | Operation::HandOverInTurn(_) => "release",
+        | Operation::ReportTurn(_) => "release",
         Operation::SetValue { .. } => "set-value",
         Operation::CloseSession => "close",
         Operation::Denied(_) => "denied",

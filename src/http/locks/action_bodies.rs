@@ -72,8 +72,8 @@ pub struct VerifyResultBody<'a> {
     pub current: bool,
     /// Whether the claim with this token holds the lock now.
     pub held: bool,
-    /// The latest fencing token of this lock; absent if the cluster remembers none. For a shared lock or a semaphore, a sidecar
-    /// with a delegation may have issued a later one.
+    /// The latest fencing token of this lock; absent if the cluster remembers none. For a shared lock, a semaphore or a lock in a
+    /// turn, a sidecar with a delegation may have issued a later one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = 42)]
     pub newest: Option<u64>,

@@ -23,9 +23,13 @@ pub(crate) fn estimate_bytes(command: &Command) -> usize {
                 claims.sum()
             }
             Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => 128,
+            Operation::ReportTurn(report) => report
+                .ended
+                .iter()
+                .map(|it| it.info.text_bytes() + 64)
+                .sum(),
             Operation::Denied(lock) => lock.as_str().len(),
             Operation::Release(_)
-            | Operation::HandOverInTurn(_)
             | Operation::Withdraw { .. }
             | Operation::KeepMinHold(_)
             | Operation::RefillTokens { .. }

@@ -449,7 +449,7 @@ fn urgency(command: &Command) -> Urgency {
             | Operation::Withdraw { .. }
             | Operation::KeepMinHold(_)
             | Operation::ReturnDelegation(_)
-            | Operation::HandOverInTurn(_)
+            | Operation::ReportTurn(_)
             | Operation::ReportInUse { .. }
             | Operation::RefillTokens { .. }
             | Operation::ReassignWaiter { .. }

@@ -122,7 +122,7 @@ pub fn verify_operation(rights: &dyn ClaimRights, operation: &mut Operation) {
         | Operation::AcquireReserved { acquire, .. }
         | Operation::Delegate { acquire, .. } => acquire,
         Operation::ReturnDelegation(_)
-        | Operation::HandOverInTurn(_)
+        | Operation::ReportTurn(_)
         | Operation::ReportInUse { .. }
         | Operation::RefillTokens { .. }
         | Operation::ReassignWaiter { .. }

@@ -57,6 +57,8 @@ pub struct Claim {
     pub outer_claim: Option<ClaimKey>,
     /// Whether the cluster was told that a nested block has waited for this claim.
     pub is_self_wait_reported: bool,
+    /// For how long the grants to its client right before this claim have gone without any renewal.
+    pub unrenewed_before_ms: u32,
     /// Whether the app has reported that it had to stop its work. Only telemetry reads it.
     pub is_lost_for_app: bool,
     /// A value to publish once the claim is granted.
@@ -243,6 +245,7 @@ impl Claim {
             withdrawal: Withdrawal::Unplanned,
             outer_claim: None,
             is_self_wait_reported: false,
+            unrenewed_before_ms: 0,
             is_lost_for_app: false,
             unpublished_value: None,
             events,
@@ -295,11 +298,14 @@ impl Claim {
         !self.is_held() && !self.has_ended()
     }
 
-    /// Whether the claim holds on a stream that requires renewals, and was never renewed. Its first renewal is due after a third
-    /// of its lease or of its maximum hold time.
-    pub fn has_missed_all_renewals(&self) -> bool {
-        let is_first_lease = matches!(self.phase, ClaimPhase::Held { since, until, .. } if until <= since + self.ttl);
-        is_first_lease && self.bindings.is_bound() && !self.bindings.keep_alive()
+    /// For how long its client has held the lock without a renewal, if the claim is on a stream that requires renewals.
+    pub fn unrenewed_time(&self, now: Instant) -> Option<Duration> {
+        let ClaimPhase::Held { since, until, .. } = self.phase else {
+            return None;
+        };
+        let needs_renewals = self.bindings.is_bound() && !self.bindings.keep_alive();
+        let before = Duration::from_millis(self.unrenewed_before_ms.into());
+        (needs_renewals && until <= since + self.ttl).then(|| before + now.since(since))
     }
 
     /// The claim as the cluster shows it.

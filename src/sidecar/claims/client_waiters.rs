@@ -21,6 +21,20 @@ impl ClientWaiters {
         entries(request, key).for_each(|it| _ = self.0.remove(&it));
     }
 
+    /// The claims that have the client and the first lock of this request, oldest first. Some may hold by now.
+    pub(super) fn with_same_client_and_lock(
+        &self,
+        request: &ClaimRequest,
+    ) -> impl Iterator<Item = ClaimKey> {
+        let range = entries(request, ClaimKey(0))
+            .zip(entries(request, ClaimKey(u64::MAX)))
+            .next();
+        let found = range
+            .into_iter()
+            .flat_map(|(first, last)| self.0.range(first..=last));
+        found.map(|it| it.2)
+    }
+
     /// Takes the claims that have the client and one of the locks of this request. Some may hold by now.
     pub(super) fn take_with_same_client_and_lock(
         &mut self,

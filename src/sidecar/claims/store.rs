@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -17,6 +18,7 @@ use crate::service::{ClaimEventKind, ClaimRequest, ClientNumber, LeaveNotice, Tr
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
 use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Reservation};
+use sidelock_table::duration::millis_u32;
 use sidelock_table::id::{ClaimId, LockName, OwnerId, Seq};
 
 /// All claims. Claims that have ended move to tombstones, which need less memory.
@@ -236,6 +238,19 @@ impl Claims {
                     .take_with_same_client_and_lock(&it.request)
             })
             .unwrap_or_default()
+    }
+
+    /// A holder ends that its client has not renewed for so long. That time counts for the client's next waiter too.
+    pub fn pass_on_unrenewed_time(&mut self, key: ClaimKey, time: Duration) {
+        let next = self.get(key).and_then(|claim| {
+            let mut others = self
+                .client_waiters
+                .with_same_client_and_lock(&claim.request);
+            others.find(|it| self.is(*it, Claim::is_waiting))
+        });
+        if let Some(next) = next {
+            self.touch(next, |claim| claim.unrenewed_before_ms = millis_u32(time));
+        }
     }
 
     /// The app uses a claim through this stream from now on.

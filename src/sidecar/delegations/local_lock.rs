@@ -272,7 +272,7 @@ impl LocalLock {
         let (Some(holder), Some(delegation)) = (holder, self.delegation_mut()) else {
             return;
         };
-        if delegation.ended_claims.len() == ENDED_CLAIMS_MAX {
+        if delegation.ended_claims.len() == ENDED_CLAIMS_MAX && delegation.turn.is_none() {
             delegation.ended_claims.pop_front();
         }
         delegation.ended_claims.push_back(EndedClaim {
@@ -445,9 +445,12 @@ impl LocalLock {
         self.delegation()?.turn.as_ref()
     }
 
+    pub(super) fn turn_mut(&mut self) -> Option<&mut Turn> {
+        self.delegation_mut()?.turn.as_mut()
+    }
+
     /// Gives the lock to a waiter of its turn.
-    pub fn grant_in_turn(&mut self, key: ClaimKey) -> Option<Token> {
-        let mode = Mode::Exclusive;
+    pub(super) fn grant_in_turn(&mut self, key: ClaimKey, mode: Mode) -> Option<Token> {
         let (token, _) = self.delegation_mut()?.take_token(mode)?;
         self.holders.push(LocalHolder { key, mode, token });
         Some(token)

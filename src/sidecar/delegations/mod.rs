@@ -7,5 +7,6 @@ pub mod local_locks;
 pub mod next_action;
 pub mod store;
 pub mod turn;
+mod turn_grants;
 pub mod wait_queue;
 pub mod waiter_batch;

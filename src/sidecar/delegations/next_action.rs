@@ -1,13 +1,13 @@
 //! Derives the next action from the present state of a lock: a grant, a request or a return.
 
-use super::local_lock::{LocalGrant, LocalLockState};
+use super::local_lock::{LocalGrant, LocalLock, LocalLockState};
 use super::store::Delegations;
 use super::waiter_batch::BatchStatus;
 use crate::claims::lifecycle::LocalGrantFacts;
 use crate::ids::{ClaimKey, LocalLockId};
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_platform::clock::Instant;
-use sidelock_table::claim::ClaimSummary;
+use sidelock_table::claim::{ClaimSummary, Mode};
 use sidelock_table::delegation::lifecycle::IDLE_TIMEOUT;
 use sidelock_table::id::{LockName, Seq, Token};
 
@@ -54,11 +54,10 @@ pub enum LockAction {
         /// The claim whose end has caused the return.
         ended: Option<ClaimKey>,
     },
-    /// Grant the lock to the next waiter of its turn, or else do as for [`Self::Return`].
-    ContinueTurn {
-        lock: LocalLockId,
-        ended: Option<ClaimKey>,
-    },
+    /// Grant the lock of a turn to the claim with this number, if it still waits.
+    ServeInTurn(LocalLockId, Seq),
+    /// Report the end of a holder of a turn.
+    ReportEndInTurn(LocalLockId),
 }
 
 /// A claim that has to wait for a lock.
@@ -171,14 +170,9 @@ impl Delegations {
             });
         }
         let (seq, is_recalled) = (delegation.seq, delegation.is_recalled);
-        if let Some(turn) = lock.turn() {
-            let is_open = may_grant && !lock.is_recalled() && !self.is_draining;
-            match lock.holders.is_empty() {
-                true if is_open => return Some(LockAction::ContinueTurn { lock: id, ended }),
-                true => return Some(LockAction::Return { lock: id, ended }),
-                false if turn.long_hold_at() <= now => return Some(LockAction::HandOver(id)),
-                false => {}
-            }
+        let is_open = may_grant && !self.is_draining;
+        if let Some(action) = next_step_in_turn(now, (id, lock), ended, is_open) {
+            return Some(action);
         }
         let waits = lock.waiter_count() > 0;
         if waits && !lock.can_keep_waiters() {
@@ -254,6 +248,32 @@ impl Delegations {
             waiter_count: u32::try_from(lock.waiter_count()).unwrap_or(u32::MAX),
             blocked_by,
         }))
+    }
+}
+
+/// `None` if the lock is in no turn, or if its holders go on.
+fn next_step_in_turn(
+    now: Instant,
+    (id, lock): (LocalLockId, &mut LocalLock),
+    ended: Option<ClaimKey>,
+    is_open: bool,
+) -> Option<LockAction> {
+    let (turn, held) = (lock.turn()?, lock.holders.first().map(|it| it.mode));
+    // The last end goes with the next grant, or with the return.
+    if lock.delegation()?.ended_claims.len() > usize::from(held.is_none()) {
+        return Some(LockAction::ReportEndInTurn(id));
+    }
+    let next = turn
+        .next_mode(now)
+        .filter(|_| is_open && !lock.is_recalled());
+    match (held, next) {
+        (None, None) => Some(LockAction::Return { lock: id, ended }),
+        (None, Some(_)) | (Some(Mode::Shared), Some(Mode::Shared)) => {
+            Some(LockAction::ServeInTurn(id, lock.turn_mut()?.pop_waiter()?))
+        }
+        // Further readers may share the lock once the cluster knows these.
+        (Some(Mode::Shared), None) => Some(LockAction::HandOver(id)),
+        (Some(_), _) => (turn.long_hold_at() <= now).then_some(LockAction::HandOver(id)),
     }
 }
 

@@ -554,7 +554,7 @@ fn operation_bytes(operation: &Operation) -> usize {
         }
         Operation::ReportInUse { .. } | Operation::ReassignWaiter { .. } => CLAIM_INFO_BYTES_MAX,
         Operation::Denied(lock) => lock.as_str().len() + 32,
-        Operation::HandOverInTurn(_) => 128,
+        Operation::ReportTurn(_) => CLAIM_INFO_BYTES_MAX + 64,
         Operation::Release(_)
         | Operation::Withdraw { .. }
         | Operation::KeepMinHold(_)

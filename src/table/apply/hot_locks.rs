@@ -191,7 +191,7 @@ impl Table {
                 self.joined_queues(acquire)
             }
             Operation::Release(release) => left_queues(Some(own(release.claim))),
-            Operation::HandOverInTurn(hand_over) => left_queues(Some(own(hand_over.next))),
+            Operation::ReportTurn(report) => left_queues(report.next.map(|it| own(it.claim))),
             Operation::Withdraw { claim, .. } => {
                 Some(left_queues(Some(own(*claim))).unwrap_or_default())
             }

@@ -325,8 +325,8 @@ impl Table {
             Operation::ReturnDelegation(request) => {
                 self.return_delegation(context, operation.session, operation.seq, request)
             }
-            Operation::HandOverInTurn(hand_over) => {
-                self.hand_over_in_turn(context, claim_ref(hand_over.turn), hand_over)
+            Operation::ReportTurn(report) => {
+                self.report_turn(context, claim_ref(report.turn), report)
             }
             Operation::ReportInUse { delegation, info } => {
                 self.record_in_use(context, claim_ref(*delegation), info)

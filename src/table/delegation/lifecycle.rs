@@ -76,7 +76,7 @@ impl Table {
     }
 
     /// Keeps those delegations of a lock that can change what [`Self::verify_token`] says of a token. The newest token of a shared
-    /// lock or a semaphore does not count.
+    /// lock, a semaphore or a turn does not count.
     pub fn keep_delegations_for_token(
         &self,
         name: &LockName,
@@ -93,7 +93,8 @@ impl Table {
             let scope = self
                 .delegation_scope(*delegation)
                 .filter(|_| !has_plain_holder);
-            scope.is_some_and(|it| it.mode == Mode::Exclusive || it.contains(token))
+            let hides_newest = |mode| mode == Mode::Exclusive && !self.is_turn(*delegation);
+            scope.is_some_and(|it| hides_newest(it.mode) || it.contains(token))
         });
     }
 

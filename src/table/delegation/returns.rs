@@ -125,6 +125,7 @@ impl Table {
         let locks = self.claims[&delegation].locks.clone();
         let first_claim = self.claims[&delegation].info.claim_id.clone();
         let is_retained = is_valid || !self.is_turn(delegation);
+        let is_reported = self.has_reported_grants(delegation, returned);
         self.end_returned(context, delegation, returned, retained);
         let mut revision = self.counters.revision;
         for (index, claim) in (0..).zip(retained) {
@@ -132,7 +133,7 @@ impl Table {
                 session,
                 seq: Seq(seq.0 + index),
             };
-            let is_recorded = claim.info.claim_id != first_claim;
+            let is_recorded = claim.info.claim_id != first_claim && !is_reported;
             revision = self.retain_claim(context, claim_ref, &locks[0], claim, is_recorded);
             self.backdate(revision, returned, claim.granted_at_ms, claim.waited_ms);
         }
@@ -143,6 +144,12 @@ impl Table {
             revision,
             is_retained,
         }
+    }
+
+    /// Whether history has all grants of a delegation, and the ends of all claims that the return does not name. That is so for a
+    /// turn, unless a restarted sidecar returns it, which counts no grants.
+    fn has_reported_grants(&self, delegation: ClaimRef, returned: &DelegationReturn) -> bool {
+        self.is_turn(delegation) && (returned.grant_count > 0 || returned.has_more)
     }
 
     /// Records the ended local claims, then ends the delegation, unless more parts of the return follow.
@@ -156,13 +163,10 @@ impl Table {
         let claim = &self.claims[&delegation];
         let request = claim.locks[0].clone();
         let first_claim = claim.info.claim_id.clone();
-        // History has each grant of a turn.
-        let (grant_count, note): (u64, Arc<str>) = match self.is_turn(delegation) {
-            true => (0, Arc::default()),
-            false => (
-                returned.grant_count,
-                format!("{} local grants", returned.grant_count).into(),
-            ),
+        let is_reported = self.has_reported_grants(delegation, returned);
+        let note: Arc<str> = match self.is_turn(delegation) {
+            true => Arc::default(),
+            false => format!("{} local grants", returned.grant_count).into(),
         };
         self.record_ended_claims(context, delegation, &request, returned, &note);
         let all_shared = retained.iter().all(|claim| claim.mode == Mode::Shared);
@@ -181,14 +185,17 @@ impl Table {
             .any(|claim| claim.info.claim_id == first_claim);
         let details = EndDetails {
             note,
-            is_recorded: !continues && !has_ended,
+            is_recorded: !continues && !has_ended && !is_reported,
             is_returned: true,
             ..EndDetails::new(EndCause::Released)
         };
         let revision = self.end_claim(context, delegation, details);
         let listed = returned.ended.len().min(ENDED_CLAIMS_MAX) + retained.len();
         // The cluster has made the first grant, so the sidecar does not count it.
-        let unlisted = grant_count.saturating_add(1).saturating_sub(listed as u64);
+        let unlisted = returned
+            .grant_count
+            .saturating_add(1)
+            .saturating_sub(listed as u64);
         self.add_details(revision, |record| {
             record.unlisted_grants = saturate(unlisted)
         });
@@ -281,7 +288,8 @@ impl Table {
                 mode: claim.mode,
             }]);
             let tokens: Arc<[Token]> = Arc::new([claim.token]);
-            if claim.info.claim_id != first_claim {
+            if claim.info.claim_id != first_claim && !self.has_reported_grants(delegation, returned)
+            {
                 let granted = HistoryEvent::Granted {
                     tokens: tokens.clone(),
                 };

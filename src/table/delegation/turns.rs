@@ -4,20 +4,16 @@
 //! This is lock cohorting (Dice, Marathe and Shavit, 2012). A turn is as safe as any delegation, because it is one. Its waiters stay
 //! in the queue until the sidecar reports that it has served them, so a turn can end at any moment without costing anybody a place.
 
-use std::sync::Arc;
-
-use crate::apply::claim_lifecycle::EndDetails;
 use crate::apply::queue_scheduler::{OVERTAKES_MAX, rank_of};
-use crate::claim::{EndCause, LockRequest, Mode};
-use crate::collections::holders::Holder;
+use crate::claim::{LockRequest, Mode};
 use crate::collections::lock_queue::{LockQueue, QueuePosition, QueuedClaim};
-use crate::command::{Acquire, TurnHandOver};
-use crate::id::{ClaimRef, LockName, PRIORITY_MAX, Revision, Seq, Token};
-use crate::reply::{DelegationGrant, Grant, OperationReply};
+use crate::command::Acquire;
+use crate::id::{ClaimRef, LockName, PRIORITY_MAX, Seq};
+use crate::reply::{DelegationGrant, Grant};
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, Recall};
-use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimRecord, ClaimStage, HistoryEvent, Table};
-use crate::state::record_details::{RecordTime, saturate};
+use crate::state::lock_table::{CLAIM_IS_LIVE, ClaimStage, Table};
+use crate::state::record_details::saturate;
 use crate::version::Feature;
 use sidelock_mutants::{self as mutants, Mutant};
 
@@ -39,10 +35,11 @@ impl Table {
         }
     }
 
-    /// The lock of a claim that holds only one.
-    pub fn held_lock(&self, claim: ClaimRef) -> Option<&LockName> {
-        let claim = self.claim(claim).filter(|it| it.position().is_none())?;
-        (claim.locks.len() == 1).then(|| &claim.locks[0].name)
+    /// The lock of a claim that holds only one, and its first waiter.
+    pub fn next_waiter_behind(&self, holder: ClaimRef) -> Option<(&LockName, ClaimRef)> {
+        let claim = self.claim(holder).filter(|it| it.position().is_none())?;
+        let [only] = &*claim.locks else { return None };
+        Some((&only.name, self.lock(&only.name)?.queue.first()?.claim))
     }
 
     /// Whether a new claim can be part of a turn.
@@ -50,7 +47,7 @@ impl Table {
         acquire.accepts_turn
             && self.has(Feature::Turns)
             && !claim.is_durable()
-            && matches!(&*acquire.locks, [only] if only.mode == Mode::Exclusive)
+            && matches!(&*acquire.locks, [only] if only.mode.limit().is_none())
     }
 
     /// The position of a waiter that can be part of a turn.
@@ -73,12 +70,13 @@ impl Table {
         locks: &[LockRequest],
         position: QueuePosition,
     ) -> Option<DelegationGrant> {
+        // The table grants the readers at the head of a queue together anyway.
+        if locks[0].mode != Mode::Exclusive || self.is_delegation_paused(locks) {
+            return None;
+        }
         let turn = self.waiters_of_turn(context, grant.claim, &locks[0].name, position);
         let size = saturate(turn.len());
         if size == 0 || self.allowed_block_size(locks, size) < size {
-            return None;
-        }
-        if self.is_delegation_paused(locks) {
             return None;
         }
         let block = self.counters.reserve_tokens(size.into())?;
@@ -113,7 +111,7 @@ impl Table {
             false => 0,
         };
         let mut promotions = None;
-        let mut has_passed = false;
+        let (mut has_passed, mut up_to_last_writer) = (false, 0);
         for waiter in queue
             .range(position, start_of(position.rank.saturating_add(1)))
             .take(TURN_WAITERS_MAX)
@@ -128,12 +126,17 @@ impl Table {
             if is_own {
                 groupings_left -= usize::from(has_passed);
                 turn.push(waiter.claim.seq);
+                if waiter.mode == Mode::Exclusive {
+                    up_to_last_writer = turn.len();
+                }
                 let promotions = promotions.get_or_insert_with(|| self.next_promotions(queue));
                 if self.causes_promotion(promotions, waiter) {
                     break;
                 }
             }
         }
+        // Readers at the end may share the lock with those of other sidecars.
+        turn.truncate(up_to_last_writer);
         turn
     }
 
@@ -171,107 +174,6 @@ impl Table {
     pub(crate) fn is_undisturbed_turn(&self, holder: ClaimRef, queue: &LockQueue) -> bool {
         self.turn_rank(holder)
             .is_some_and(|rank| !disturbs_turn(queue, rank))
-    }
-
-    /// Applies [`crate::command::Operation::HandOverInTurn`].
-    pub(crate) fn hand_over_in_turn(
-        &mut self,
-        context: &mut ApplyContext,
-        turn: ClaimRef,
-        hand_over: &TurnHandOver,
-    ) -> OperationReply {
-        let next = ClaimRef {
-            seq: hand_over.next,
-            ..turn
-        };
-        if self.is_valid_hand_over(turn, next, hand_over.token) {
-            let waiter = self.claims[&next].clone();
-            self.record_hand_over(context, turn, next, hand_over);
-            let details = EndDetails {
-                is_recorded: false,
-                ..EndDetails::new(EndCause::Released)
-            };
-            self.end_claim(context, next, details);
-            let arrival = waiter.position().map_or(0, |it| it.arrival);
-            self.count_overtakes(context, &waiter.locks, waiter.info.priority, arrival);
-            self.replace_holder(turn, *waiter, hand_over.token);
-        } else if next != turn && self.claim(next).is_some() {
-            // An operator has broken the turn. The sidecar has ended this claim, whatever the table has granted it since.
-            self.end_silently(context, next, EndCause::GrantTooLate);
-        }
-        OperationReply::Acknowledged
-    }
-
-    fn is_valid_hand_over(&self, turn: ClaimRef, next: ClaimRef, token: Token) -> bool {
-        let Some(DelegationState::Granted { block, .. }) = self.delegation_state(turn) else {
-            return false;
-        };
-        let holder = &self.claims[&turn];
-        let newest = self.lock(&holder.locks[0].name).map(|it| it.newest_tokens);
-        self.is_turn(turn)
-            && self.position_for_turn(next).is_some()
-            && self.claims[&next].locks == holder.locks
-            && (block.first()..=block.last()).contains(&Some(token))
-            && newest.is_some_and(|it| it.any < Some(token))
-    }
-
-    /// Writes the same records as a release and a grant in the cluster.
-    fn record_hand_over(
-        &mut self,
-        context: &mut ApplyContext,
-        turn: ClaimRef,
-        next: ClaimRef,
-        hand_over: &TurnHandOver,
-    ) {
-        let ClaimStage::Holding {
-            tokens, granted_at, ..
-        } = &self.claims[&turn].stage
-        else {
-            unreachable!("a turn holds its lock");
-        };
-        let time = self.time_in_turn(context.time, *granted_at, hand_over.turn_age_ms);
-        let ended = HistoryEvent::Ended {
-            tokens: tokens.clone(),
-            cause: hand_over.cause,
-            waited_ms: Some(hand_over.waited_ms),
-            held_ms: Some(hand_over.held_ms),
-            note: Arc::default(),
-        };
-        let revision = self.record_event(context, turn, ended);
-        self.add_details(revision, |record| record.time = time);
-        let tokens = Arc::new([hand_over.token]);
-        let revision = self.record_event(context, next, HistoryEvent::Granted { tokens });
-        self.add_details(revision, |record| {
-            record.time = time;
-            record.waited_ms = saturate(hand_over.next_waited_ms);
-            record.is_delegation = true;
-        });
-    }
-
-    /// Many hand-overs share one log entry, whose time is later than theirs.
-    fn time_in_turn(&self, entry: RecordTime, granted_at: Revision, age_ms: u64) -> RecordTime {
-        let first = self.history.get(&granted_at);
-        match (entry, first.map(|it| it.details.time)) {
-            (RecordTime::At(now), Some(RecordTime::At(start))) => {
-                RecordTime::At(start.saturating_add(age_ms).min(now))
-            }
-            _ => entry,
-        }
-    }
-
-    /// From now on, the turn shows this claim as its holder. Its number and the revision of its grant stay.
-    fn replace_holder(&mut self, turn: ClaimRef, waiter: ClaimRecord, token: Token) {
-        let mut claim = self.remove_claim(turn);
-        (claim.info, claim.extras) = (waiter.info, waiter.extras);
-        if let ClaimStage::Holding { tokens, .. } = &mut claim.stage {
-            *tokens = Arc::new([token]);
-        }
-        let lock = self.lock_or_insert(&claim.locks[0].name);
-        if let Some(holder) = lock.holders.remove(&turn) {
-            lock.holders.insert(Holder { token, ..holder });
-        }
-        lock.newest_tokens.record_grant(Mode::Exclusive, token);
-        self.add_claim(turn, claim);
     }
 }
 

@@ -6,7 +6,9 @@ use super::field::{Field, zero_if_none};
 use crate::{
     convert_enum, convert_oneof, convert_struct, convert_wrapper, disk, message_field, v1,
 };
-use sidelock_table::command::{DelegationReturn, EndedClaim, RetainedClaim, TurnHandOver};
+use sidelock_table::command::{
+    DelegationReturn, EndedClaim, RetainedClaim, ServedWaiter, TurnReport,
+};
 use sidelock_table::id::{Seq, SessionId, Token, TokenBlock};
 use sidelock_table::reply::DelegationGrant;
 use sidelock_table::state::delegation_state::{DelegationState, Recall, WaitReason};
@@ -68,16 +70,9 @@ convert_struct!(DelegationReturn <=> v1::DelegationReturn {
     has_more: more,
 });
 
-convert_struct!(TurnHandOver <=> v1::TurnHandOver {
-    turn,
-    turn_age_ms,
-    cause,
-    waited_ms,
-    held_ms,
-    next,
-    next_waited_ms,
-    token,
-});
+convert_struct!(TurnReport <=> v1::TurnReport { turn, turn_age_ms, ended, next });
+
+convert_struct!(ServedWaiter <=> v1::ServedWaiter { claim, token, waited_ms });
 
 impl From<&DelegationGrant> for v1::Delegated {
     fn from(delegated: &DelegationGrant) -> Self {

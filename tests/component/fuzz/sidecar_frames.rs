@@ -138,12 +138,15 @@ pub fn operation(dice: &mut Dice, known: &KnownState) -> v1::Operation {
             },
             keeps_turn: dice.once_in(4),
         }),
-        _ if dice.once_in(3) => Wire::HandOverInTurn(v1::TurnHandOver {
+        _ if dice.once_in(3) => Wire::ReportTurn(v1::TurnReport {
             turn: dice.usual_or_any(&known.delegations),
-            cause: dice.usual_or_any32(&[1]).cast_signed(),
-            next: dice.usual_or_any(&known.waiting),
-            token: dice.usual_or_any(&known.tokens),
-            ..v1::TurnHandOver::default()
+            turn_age_ms: dice.usual_or_any(&[10]),
+            ended: return_delegation(dice, known).ended.pop(),
+            next: Some(v1::ServedWaiter {
+                claim: dice.usual_or_any(&known.waiting),
+                token: dice.usual_or_any(&known.tokens),
+                waited_ms: dice.usual_or_any(&[10]),
+            }),
         }),
         _ if dice.once_in(4) => Wire::CloseSession(v1::CloseSession {}),
         _ => Wire::SetValue(v1::SetValue {

@@ -104,22 +104,26 @@ fn a_frozen_client_is_recognised_on_a_later_stream() {
 }
 
 #[test]
-fn a_grant_that_reaches_its_maximum_hold_without_a_renewal_shows_a_frozen_client() {
-    for (renews, expected) in [(false, ClaimState::Cancelled), (true, ClaimState::Queued)] {
+fn grants_that_reach_their_maximum_hold_without_a_renewal_add_up_to_a_frozen_client() {
+    for (renews, expected) in [(false, ClaimState::Cancelled), (true, ClaimState::Granted)] {
         let mut bench = Bench::open();
-        let limited = ClaimRequest {
-            hold_max: Some(ms(2_000)),
+        let limited = || ClaimRequest {
+            hold_max: Some(ms(4_000)),
             ..of_client(1, "a")
         };
-        bench.claim_granted("holder", limited, 42);
-        bind(&mut bench, "holder", 1);
-        enqueue(&mut bench, "waiter", of_client(1, "a"));
-        bench.pass_renewed(700);
+        bench.claim_granted("first", limited(), 42);
+        bind(&mut bench, "first", 1);
+        let waiters = ["second", "third"].map(|name| enqueue(&mut bench, name, limited()));
+        bench.pass_renewed(4_000);
+        bench.grant_waiter(waiters[0], 43);
+        bind(&mut bench, "second", 1);
+        bench.pass_renewed(1_000);
         if renews {
-            bench.renew("holder").expect("it holds");
+            bench.renew("second").expect("it holds");
         }
-        bench.pass_renewed(1_300);
-        assert_eq!(bench.state("holder").1, Some(ClaimReason::MaxHold));
-        assert_eq!(bench.view("waiter").state, expected);
+        bench.pass_renewed(3_000);
+        assert_eq!(bench.state("second").1, Some(ClaimReason::MaxHold));
+        bench.grant_waiter(waiters[1], 44);
+        assert_eq!(bench.view("third").state, expected);
     }
 }

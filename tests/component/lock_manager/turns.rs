@@ -58,7 +58,7 @@ fn start_turn(bench: &mut Bench, seqs: &[Seq]) {
 fn served(bench: &mut Bench) -> Vec<(Seq, u64)> {
     bench.send();
     let served = bench.operations.iter().filter_map(|(_, it)| match it {
-        Operation::HandOverInTurn(it) => Some((it.next, it.token.get())),
+        Operation::ReportTurn(it) => it.next.map(|it| (it.claim, it.token.get())),
         _ => None,
     });
     served.collect()
@@ -102,7 +102,7 @@ fn only_claims_that_could_use_a_delegation_accept_a_turn() {
     for (request, expected) in [
         (plain(), true),
         (request("a"), false),
-        (shared, false),
+        (shared, true),
         (of_owner("a", 0), false),
         (
             ClaimRequest {
@@ -127,6 +127,31 @@ fn only_claims_that_could_use_a_delegation_accept_a_turn() {
     let mut without_delegations = Bench::open();
     without_delegations.claim_later("c", plain());
     assert!(!without_delegations.last_acquire().1.accepts_turn);
+}
+
+#[test]
+fn neighbouring_readers_of_a_turn_hold_together_and_each_end_is_reported() {
+    let mut bench = open();
+    let modes = [Mode::Exclusive, Mode::Shared, Mode::Shared, Mode::Exclusive];
+    let seqs = (0..).zip(modes).map(|(number, mode)| {
+        let mut request = of_owner("a", number);
+        request.locks[0].mode = mode;
+        bench.claim_later(&number.to_string(), request);
+        bench.enqueue()
+    });
+    let seqs = Vec::from_iter(seqs);
+    start_turn(&mut bench, &seqs);
+    bench.release("0");
+    assert_eq!(served(&mut bench), [(seqs[1], 11), (seqs[2], 12)]);
+    bench.release("2");
+    assert_eq!(state(&mut bench, "3"), ClaimState::Queued);
+    bench.release("1");
+    assert_eq!(served(&mut bench)[2], (seqs[3], 13));
+    let ends = bench.operations.iter().filter_map(|(_, it)| match it {
+        Operation::ReportTurn(it) => Some(it.ended.as_ref()?.token.get()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(ends), [10, 12, 11]);
 }
 
 #[test]

@@ -72,20 +72,28 @@ impl Popular {
     }
 
     fn hand_over(&mut self, turn: &DelegationGrant, next: ClaimRef, token: Token) -> Vec<Effect> {
-        let hand_over = TurnHandOver {
-            turn: turn.grant.claim.seq,
-            turn_age_ms: 5,
+        let shown = self.test.table.lock_view(&name("a")).holders.remove(0);
+        let ended = EndedClaim {
+            info: shown.info,
+            mode: X,
+            token: shown.token,
             cause: EndCause::Released,
             waited_ms: 7,
+            granted_at_ms: 0,
             held_ms: 5,
-            next: next.seq,
-            next_waited_ms: 12,
-            token,
+        };
+        let report = TurnReport {
+            turn: turn.grant.claim.seq,
+            turn_age_ms: 5,
+            ended: Some(ended),
+            next: Some(ServedWaiter {
+                claim: next.seq,
+                token,
+                waited_ms: 12,
+            }),
         };
         let session = turn.grant.claim.session;
-        self.test
-            .operate(session, Operation::HandOverInTurn(hand_over))
-            .1
+        self.test.operate(session, Operation::ReportTurn(report)).1
     }
 
     fn end(&mut self, turn: &DelegationGrant) -> Vec<Effect> {
@@ -187,9 +195,8 @@ fn history_and_views_show_each_holder_of_a_turn() {
 }
 
 #[test]
-fn only_plain_exclusive_claims_that_accept_it_are_part_of_a_turn() {
-    let others: [&[(&str, Mode)]; 3] =
-        [&[("a", S)], &[("a", permits(1, 2))], &[("a", X), ("b", X)]];
+fn only_claims_for_one_plain_lock_that_accept_it_are_part_of_a_turn() {
+    let others: [&[(&str, Mode)]; 2] = [&[("a", permits(1, 2))], &[("a", X), ("b", X)]];
     for locks in others.map(Some).into_iter().chain([None]) {
         let mut lock = Popular::new(NEWEST);
         lock.group();
@@ -278,7 +285,8 @@ fn turns_grant_in_the_same_order_as_single_hand_overs() {
         let (expected, single) = serve_all(seed, Feature::Turns.since() - 1);
         let (order, commits) = serve_all(seed, NEWEST);
         assert_eq!((order, single), (expected, 300), "seed {seed}");
-        assert!(commits < 60, "seed {seed}: {commits} commits");
+        // Most turns end at a promotion.
+        assert!(commits < single / 2, "seed {seed}: {commits} commits");
     }
 }
 
@@ -318,6 +326,44 @@ fn a_waiter_that_was_served_in_a_broken_turn_keeps_no_later_grant() {
         [waiters[2]]
     );
     assert_eq!(lock.test.verify("a", token.get()), (false, false));
+    let granted = HistoryEvent::Granted {
+        tokens: [token].into(),
+    };
+    let mut history = lock.test.table.history();
+    assert!(history.any(|(_, it)| it.claim == waiters[1] && it.event == granted));
+}
+
+#[test]
+fn a_turn_has_the_readers_between_its_writers() {
+    let mut lock = Popular::new(NEWEST);
+    let waiters = [X, S, S, X, S].map(|mode| lock.join_with(0, &[("a", mode)], WAIT).0);
+    let turn = lock.start().expect("a turn");
+    assert_eq!(turn.turn, seqs(&waiters[1..4]));
+    for (next, token) in waiters[1..4].iter().zip(tokens(turn.block)) {
+        lock.hand_over(&turn, *next, token);
+    }
+    assert_eq!(grants(&lock.end(&turn)), [waiters[4]]);
+
+    let mut lock = Popular::new(NEWEST);
+    for mode in [S, X, X] {
+        lock.join_with(0, &[("a", mode)], WAIT);
+    }
+    assert_eq!(lock.start(), None, "a reader begins no turn");
+}
+
+#[test]
+fn verify_leaves_a_turn_alone_that_cannot_have_issued_the_token() {
+    let mut lock = Popular::new(NEWEST);
+    let waiters = lock.join(&[0, 0]);
+    let earlier = lock.test.table.lock_view(&name("a")).holders[0].token;
+    let turn = lock.start().expect("a turn");
+    for (token, expected) in [(earlier, &[][..]), (tokens(turn.block)[0], &waiters[..1])] {
+        let mut delegations = vec![waiters[0]];
+        lock.test
+            .table
+            .keep_delegations_for_token(&name("a"), token, &mut delegations);
+        assert_eq!(delegations, expected);
+    }
 }
 
 #[test]

@@ -205,19 +205,26 @@ fn operation() -> impl Strategy<Value = Operation> {
             claim: Seq(claim),
             waited_ms
         }),
-        (any::<[u64; 6]>(), end_cause(), token()).prop_map(|(numbers, cause, token)| {
-            let [turn, turn_age_ms, waited_ms, held_ms, next, next_waited_ms] = numbers;
-            Operation::HandOverInTurn(sidelock::table::command::TurnHandOver {
-                turn: Seq(turn),
-                turn_age_ms,
-                cause,
-                waited_ms,
-                held_ms,
-                next: Seq(next),
-                next_waited_ms,
-                token,
-            })
-        }),
+        (
+            any::<[u64; 4]>(),
+            prop::option::of(ended_claim()),
+            prop::option::of(token())
+        )
+            .prop_map(|([turn, turn_age_ms, claim, waited_ms], ended, token)| {
+                use sidelock::table::command::{ServedWaiter, TurnReport};
+                let (turn, claim) = (Seq(turn), Seq(claim));
+                let next = token.map(|token| ServedWaiter {
+                    claim,
+                    token,
+                    waited_ms,
+                });
+                Operation::ReportTurn(TurnReport {
+                    turn,
+                    turn_age_ms,
+                    ended,
+                    next,
+                })
+            }),
         Just(Operation::CloseSession),
         lock_name().prop_map(Operation::Denied),
     ]

@@ -10,7 +10,7 @@ use sidelock_testkit::cluster::wait::until;
 pub struct Processes {
     pods: Vec<Pod>,
     pub cluster: TestCluster,
-    client: reqwest::Client,
+    pub client: reqwest::Client,
 }
 
 impl Processes {

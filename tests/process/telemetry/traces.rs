@@ -238,6 +238,71 @@ async fn a_contended_claim_is_one_trace_over_http() {
     contended("http/protobuf").await;
 }
 
+/// The second waiter gets the lock from its sidecar, unless the machine is so slow that the turn is over by then.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waits_on_a_stream_and_in_a_turn_have_the_spans_of_a_blocking_request() {
+    const SECOND: &str = "00-dddddddddddddddddddddddddddddddd-4444444444444444-01";
+    let (collector, at) = Collector::start().await;
+    let mut processes = Processes::start(&[
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &at.http),
+        ("OTEL_BSP_SCHEDULE_DELAY", "100"),
+    ])
+    .await;
+    let one = processes.sidecar("pod-1").await;
+    let two = processes.sidecar("pod-2").await;
+    let held = processes.claim(&one, "holds", waiting("orders/42", 0), HOLDER);
+    assert_eq!(held.await.0, 201);
+    let stream = processes.client.get(format!("{two}/v1/clients/k/events"));
+    let stream = stream.header("prefer", "stream-outcomes").send().await;
+    let mut stream = stream.expect("a stream");
+    let waiters = [("waits", WAITER), ("second", SECOND)];
+    for (count, (id, traceparent)) in (1..).zip(waiters) {
+        let put = processes
+            .client
+            .put(format!("{two}/v1/claims/{id}?client=k"));
+        let put = put.header("prefer", format!("stream-outcome={id}"));
+        let put = put.header("traceparent", traceparent);
+        let answer = put.json(&waiting("orders/42", 20_000)).send().await;
+        assert_eq!(answer.expect("an answer").status(), 202);
+        let url = format!("{one}/v1/locks/orders%2F42");
+        let is_queued =
+            async || (processes.get(&url).await.ok()?["queue_length"] == count).then_some(());
+        until("a waiter", is_queued).await;
+    }
+    assert_eq!(processes.release(&one, "holds").await, 204);
+    let mut events = String::new();
+    for (id, _) in waiters {
+        while !events.contains(&format!(r#""request_id":"{id}""#)) {
+            let chunk = stream.chunk().await.unwrap().expect("the stream is open");
+            events.push_str(std::str::from_utf8(&chunk).unwrap());
+        }
+        assert_eq!(processes.release(&two, id).await, 204);
+    }
+    drop(stream);
+    processes.finish().await;
+    let [holder, waiter, second] = collector
+        .until("all traces are whole", |collector| {
+            let traces = [HOLDER, WAITER, SECOND].map(|it| Trace::of(collector, it));
+            let has_hold = |it: &Trace| it.find("sidelock-sidecar", "lock.hold").is_some();
+            let has_wait = |it: &Trace| it.find("sidelock-core", "lock.wait").is_some();
+            (traces.iter().all(has_hold) && traces[1..].iter().all(has_wait)).then_some(traces)
+        })
+        .await;
+    check_contended(&holder, &waiter);
+    assert!(second.is_connected(&SECOND[36..52]), "{:#?}", second.0);
+    for (service, name) in [
+        ("sidelock-sidecar", "lock.acquire"),
+        ("sidelock-core", "lock.wait"),
+    ] {
+        let span = second.find(service, name).expect("a span");
+        let attribute = |name| text(&span.attributes, name).unwrap_or_default();
+        assert_eq!(attribute(names::LOCK_OUTCOME), "granted");
+        assert_eq!(attribute(names::LOCK_QUEUE_POSITION), "1");
+        let blocker = attribute(names::LOCK_HOLDER_CLAIM_ID);
+        assert!(["holds", "waits"].contains(&blocker.as_str()), "{span:#?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recalled_hold_links_to_the_waiting_claim() {
     let (collector, at) = Collector::start().await;

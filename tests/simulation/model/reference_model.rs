@@ -478,7 +478,7 @@ impl ReferenceModel {
             | Operation::ReturnDelegation(_)
             | Operation::ReportInUse { .. }
             | Operation::RefillTokens { .. }
-            | Operation::HandOverInTurn(_)
+            | Operation::ReportTurn(_)
             | Operation::ReassignWaiter { .. } => unreachable!("the schedules have no delegations"),
             Operation::CloseSession => {
                 self.end_session(operation.session, EndCause::SessionClosed);

@@ -408,6 +408,52 @@ fn the_backlog_behind_another_pods_hold_clears_at_nearly_the_delegated_rate() {
 }
 
 #[test]
+fn a_backlog_of_readers_and_writers_shares_few_commits_and_has_its_whole_history() {
+    let mut jobs = Jobs::new(number("SIDELOCK_SEED", 0));
+    jobs.start(Job {
+        hold_ms: 100,
+        ..job(1, 0, Mode::Exclusive)
+    });
+    jobs.run(20, 0, |_| unreachable!("no job arrives"));
+    for _ in 0..600 {
+        let mode = [Mode::Exclusive, Mode::Shared][jobs.world.rng.random_range(0..2)];
+        jobs.start(job(0, 0, mode));
+    }
+    let outcome = jobs.run(400, 0, |_| unreachable!("no job arrives"));
+    assert_eq!(outcome.granted, 600);
+    let mut events: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (_, record) in jobs.world.table.history() {
+        let kind = std::mem::discriminant(&record.event);
+        events.entry(&record.info.claim_id).or_default().push(kind);
+    }
+    events.remove(&id("c1"));
+    let first = events.values().next().expect("a claim");
+    assert!(events.len() == 600 && first.len() == 3 && events.values().all(|it| it == first));
+}
+
+#[test]
+fn a_sidecar_without_a_stream_gets_no_turn() {
+    let mut jobs = Jobs::new(0);
+    for (pod, hold_ms) in [(1, 100), (0, 0), (0, 0)] {
+        jobs.start(Job {
+            hold_ms,
+            ..job(pod, 0, Mode::Exclusive)
+        });
+        jobs.run(20, 0, |_| unreachable!("no job arrives"));
+    }
+    jobs.world.cut(0);
+    jobs.run(200, 0, |_| unreachable!("no job arrives"));
+    let lock = jobs
+        .world
+        .table
+        .lock_view(&job(0, 0, Mode::Shared).request.locks[0].name);
+    assert_eq!(
+        (lock.holders[0].info.claim_id.as_str(), jobs.delegations()),
+        ("c2", 0)
+    );
+}
+
+#[test]
 fn turns_pause_while_each_holder_is_read() {
     let mut jobs = Jobs::new(0);
     let name = job(0, 0, Mode::Exclusive).request.locks[0].name.clone();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rand::Rng;
 use sidelock_sidecar::service::ClaimState;
+use sidelock_table::claim::Mode;
 use sidelock_table::command::{Command, Policy};
 use sidelock_table::id::OwnerId;
 use sidelock_table::version::{Feature, NEWEST};
@@ -32,6 +33,9 @@ impl World {
             self.next_claim += 1;
             let id = id(&format!("c{}", self.next_claim));
             let mut request = waiting("a", [150, 400, 20_000][self.rng.random_range(0..3)]);
+            if self.rng.random_ratio(1, 3) {
+                request.locks[0].mode = Mode::Shared;
+            }
             // The random claims have these owners too.
             if self.rng.random_ratio(1, 12) {
                 request.owner = OwnerId::parse("o0").ok();

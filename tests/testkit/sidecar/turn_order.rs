@@ -95,7 +95,7 @@ pub fn remove_turn_fields(frame: &mut sidelock_wire::v1::SidecarFrame) {
                     .for_each(|it| it.accepts_turn = false);
             }
             Some(Operation::Release(release)) => release.keeps_turn = false,
-            Some(Operation::HandOverInTurn(_)) => panic!("an old sidecar has got a turn"),
+            Some(Operation::ReportTurn(_)) => panic!("an old sidecar has got a turn"),
             _ => {}
         }
     }

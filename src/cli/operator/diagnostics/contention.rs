@@ -51,10 +51,10 @@ pub async fn run(args: Args) -> CommandResult {
         return print::json(&report);
     }
     let code = report.print_table(lock_row, &format!("no contention in the last {window}"))?;
-    if let Some(hint) = report
+    for hint in report
         .items()?
         .iter()
-        .find_map(|it| grouping_hint(&it.item))
+        .filter_map(|it| grouping_hint(&it.item))
     {
         print::note(&hint);
     }
@@ -66,7 +66,7 @@ fn grouping_hint(lock: &ContendedLockBody) -> Option<String> {
     let is_slow = lock.handover_ms > lock.hold_ms.max(HANDOVER_MS_MIN) && lock.waiters_max >= 3;
     is_slow.then(|| {
         format!(
-            "hand-overs of {:?} took {}, which is longer than its holds. If its pods have several waiters each, a policy with `group_waiters: true` makes it faster",
+            "hand-overs of {:?} took {}, which is longer than its holds. If its pods have several waiters each, make sure that its policy has `group_waiters: true`",
             lock.lock,
             print::format_millis(Some(lock.handover_ms)),
         )

@@ -38,8 +38,13 @@ impl Step<'_> {
                     self.end_claim(key, Ending::Enforced(cause));
                 }
                 NextTimeout::HoldLimit => {
-                    if claim.has_missed_all_renewals() {
-                        self.cancel_waiters_of_frozen_client(key);
+                    match claim.unrenewed_time(self.now) {
+                        // A client that works renews after a third of the lease at the latest.
+                        Some(time) if time >= claim.ttl * 2 / 3 => {
+                            self.cancel_waiters_of_frozen_client(key)
+                        }
+                        Some(time) => self.claims.pass_on_unrenewed_time(key, time),
+                        None => {}
                     }
                     self.end_claim(key, Ending::Enforced(EndCause::MaxHold));
                 }

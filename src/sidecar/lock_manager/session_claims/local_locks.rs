@@ -30,12 +30,13 @@ impl Step<'_> {
             }
             LockAction::Wait(waiter) => self.queue_or_refuse(waiter),
             LockAction::Abandon(request) => self.abandon_grant(request),
-            LockAction::Return { lock, ended } => self.return_after(lock, ended),
-            LockAction::ContinueTurn { lock, ended } => {
-                if self.continue_turn(lock).is_none() {
-                    self.return_after(lock, ended);
+            LockAction::Return { lock, ended } => {
+                if let (Some(seq), Some(key)) = (self.return_delegation(lock), ended) {
+                    self.claims.change_placement(key, |it| it.await_return(seq));
                 }
             }
+            LockAction::ServeInTurn(lock, claim) => _ = self.serve_in_turn(lock, claim),
+            LockAction::ReportEndInTurn(lock) => self.report_turn(lock, None),
             LockAction::HandOver(lock) => _ = self.hand_over_lock(lock),
             LockAction::RefillTokens {
                 lock,
@@ -54,13 +55,6 @@ impl Step<'_> {
                     self.send(operation, OperationPurpose::Notify);
                 }
             }
-        }
-    }
-
-    /// The release of `ended` is complete when the cluster has the delegation back.
-    fn return_after(&mut self, lock: LocalLockId, ended: Option<ClaimKey>) {
-        if let (Some(seq), Some(key)) = (self.return_delegation(lock), ended) {
-            self.claims.change_placement(key, |it| it.await_return(seq));
         }
     }
 

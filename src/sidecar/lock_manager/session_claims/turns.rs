@@ -14,7 +14,8 @@ use crate::session::operation_queue::OperationPurpose;
 use crate::telemetry_event::TelemetryEvent;
 use sidelock_mutants::{self as mutants, Mutant};
 use sidelock_table::claim::{EndCause, Mode};
-use sidelock_table::command::Operation;
+use sidelock_table::command::{Operation, ServedWaiter};
+use sidelock_table::duration::millis;
 use sidelock_table::id::{Seq, Token};
 use sidelock_table::reply::DelegationGrant;
 
@@ -44,7 +45,10 @@ impl Step<'_> {
             ended_at: self.now,
         });
         self.claims.claim_if_newer(seq, turn.grant.revision)?;
-        let lock = self.delegations.start_turn(self.now, name, turn, key);
+        let waiters = self.known_waiters(&turn.turn);
+        let lock = self
+            .delegations
+            .start_turn(self.now, name, &turn, key, waiters);
         if unused.is_none() {
             self.grant_in_turn(key, lock, token);
             return Some(());
@@ -55,36 +59,55 @@ impl Step<'_> {
         Some(())
     }
 
-    /// Grants a free lock to the next waiter of its turn. `None` if the turn is over.
-    pub fn continue_turn(&mut self, lock: LocalLockId) -> Option<()> {
-        let (seq, claim, key) = loop {
-            let seq = self.delegations.pop_waiter_of_turn(self.now, lock)?;
-            // A request for an ordinary delegation may get it once the turn is over.
-            if self.delegations.find_by_seq(seq).is_some() {
-                return None;
+    /// The waiters with their modes. The list ends at a request for an ordinary delegation, which may get that after the turn, and
+    /// at a claim that an earlier process has requested.
+    fn known_waiters(&self, turn: &[Seq]) -> Vec<(Seq, Mode)> {
+        let mut waiters = Vec::new();
+        for seq in turn {
+            match self
+                .claims
+                .key_by_seq(*seq)
+                .and_then(|key| self.claims.get(key))
+            {
+                Some(claim) if claim.placement.accepts_turn() => {
+                    waiters.push((*seq, claim.request.locks[0].mode))
+                }
+                None if self.delegations.find_by_seq(*seq).is_none() => {}
+                Some(_) | None => break,
             }
-            let key = self.claims.key_by_seq(seq);
-            let claim = key.and_then(|key| self.claims.get(key));
-            // The withdrawal reaches the table before the turn ends.
-            let stays = |it: &&Claim| it.is_waiting() && !it.is_withdrawing();
-            if let Some((claim, key)) = claim.filter(stays).zip(key) {
-                break (seq, claim, key);
-            }
-        };
+        }
+        waiters
+    }
+
+    /// `None` if the claim gets no grant.
+    pub fn serve_in_turn(&mut self, lock: LocalLockId, seq: Seq) -> Option<()> {
+        let key = self.claims.key_by_seq(seq)?;
+        // A withdrawal reaches the table before the turn ends.
+        let stays = |it: &&Claim| it.is_waiting() && !it.is_withdrawing();
+        let claim = self.claims.get(key).filter(stays)?;
         if !is_alone(self.claims, claim) {
+            self.delegations.end_turn(lock);
             return None;
         }
-        let waited = self.now.since(claim.requested_at);
-        let hand_over = self
-            .delegations
-            .hand_over_in_turn(self.now, lock, (key, seq), waited)?;
-        let token = hand_over.token;
-        self.send(
-            Operation::HandOverInTurn(hand_over),
-            OperationPurpose::Notify,
+        let waited_ms = millis(self.now.since(claim.requested_at));
+        let mode = claim.request.locks[0].mode;
+        let token = self.delegations.grant_in_turn(lock, key, mode)?;
+        self.report_turn(
+            lock,
+            Some(ServedWaiter {
+                claim: seq,
+                token,
+                waited_ms,
+            }),
         );
         self.grant_in_turn(key, lock, token);
         Some(())
+    }
+
+    pub fn report_turn(&mut self, lock: LocalLockId, next: Option<ServedWaiter>) {
+        if let Some(report) = self.delegations.report_turn(self.now, lock, next) {
+            self.send(Operation::ReportTurn(report), OperationPurpose::Notify);
+        }
     }
 
     fn grant_in_turn(&mut self, key: ClaimKey, lock: LocalLockId, token: Token) {
@@ -118,7 +141,7 @@ pub fn offer_turn<'a>(
     let claim = claims.get(key)?;
     let request = &claim.request;
     let accepts_turn = delegations.can_grant(request)
-        && request.locks[0].mode == Mode::Exclusive
+        && request.locks[0].mode.limit().is_none()
         && claim.would_wait()
         && !request.is_candidate()
         && is_alone(claims, claim);

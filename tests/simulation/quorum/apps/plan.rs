@@ -128,6 +128,9 @@ impl Plan {
         let mut plan = Self::on_hot_locks(rng, Kind::Session);
         plan.suit_delegation();
         plan.request.locks[0].name = lock_name(POPULAR_LOCK);
+        if rng.random_ratio(1, 4) {
+            plan.request.locks[0].mode = Mode::Shared;
+        }
         plan.request.wait = Duration::from_micros(any_scale(rng, 100_000, 5));
         plan.patience_us = rng.random_ratio(1, 5).then(|| any_scale(rng, 20_000, 4));
         plan.work_us = any_scale(rng, 2_000, 4);

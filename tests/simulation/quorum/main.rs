@@ -98,8 +98,8 @@ pub fn run_seed(seed: u64) -> (Coverage, (u64, u64)) {
     let mut workload = Workload::random(&mut world.rng, break_share);
     let has_policies = world.rng.random_bool(0.4);
     // Every fourth run has a popular lock. Half of these group its waiters, and a third has an old sidecar.
-    let has_popular_lock = seed % 4 == 3;
-    world.turn_order.allows_grouping = seed % 8 == 7;
+    let has_popular_lock = matches!(seed % 8, 3 | 5);
+    world.turn_order.allows_grouping = seed % 8 == 5;
     world.pods[1].is_old = has_popular_lock && world.rng.random_ratio(1, 3);
     while world.now_us < end {
         if has_popular_lock && world.is_due(POPULAR_INTERVAL_US) {

@@ -153,6 +153,14 @@ impl Model {
         });
     }
 
+    /// A claim that was gone may exist again, until [`Self::expire`] finds it due.
+    pub fn reopen(&mut self, number: ClaimNumber) {
+        self.claims[number.0].gone_at = NEVER;
+        if !self.live.contains(&number) {
+            self.live.push(number);
+        }
+    }
+
     /// The next process of a sidecar may have to request its waiters again. If the pod is replaced, its apps end too.
     pub fn record_restart(&mut self, now: u64, pod: usize, is_replaced: bool) {
         for number in &self.live {

@@ -155,7 +155,8 @@ impl Model {
 
     /// A claim that was gone may exist again, until [`Self::expire`] finds it due.
     pub fn reopen(&mut self, number: ClaimNumber) {
-        self.claims[number.0].gone_at = NEVER;
+        let claim = &mut self.claims[number.0];
+        (claim.gone_at, claim.may_get_second_token) = (NEVER, true);
         if !self.live.contains(&number) {
             self.live.push(number);
         }

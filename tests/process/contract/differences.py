@@ -65,7 +65,8 @@ NOT_UNDER_QUOTA = Difference(
     "A lock whose policy sets `max_claims` is never delegated, because the cluster must count each claim.")
 LOCAL_WAITS = Difference(
     ["delegated"], ["contention"],
-    "When claims wait for a delegated lock within one sidecar, `GET /v1/contention?scope=cluster` shows each"
+    "When claims wait for a delegated lock within one sidecar, and not in a turn,"
+    " `GET /v1/contention?scope=cluster` shows each"
     " wait a few seconds after it has ended. It counts the holds only once they appear in the"
     " [history](../operate/monitoring.md#who-held-this-lock-last-night).")
 LOCAL_RELEASE = Difference(

@@ -124,9 +124,9 @@ mutants! {
     /// A restart of all nodes starts the leases of durable claims anew.
     RestartRenewsLeases by "service a_restart_continues_leases_with_their_remaining_time",
     /// The long poll of a durable waiter stays with a leader that was replaced.
-    WaitsStayWithOldLeader by "quorum 58",
+    WaitsStayWithOldLeader by "quorum 100",
     /// A grant whose confirmation was resent cannot be given back, so a waiter that times out keeps the lock.
-    ReconfirmedGrantKept by "quorum 198",
+    ReconfirmedGrantKept by "quorum 344",
     /// The table drops the value and the lease with which a waiting claim is renewed.
     WaiterRenewalDropped by "quorum 1",
     /// After a renewal with a shorter lease, further renewals repeat what was left of the longer one.

@@ -238,13 +238,14 @@ fn a_busy_lock_returns_to_its_rate_after_an_interruption() {
         number("SIDELOCK_SEED", 0),
         number("SIDELOCK_SEEDS", crate::SEEDS).min(100),
     );
-    for seed in first..first + seeds {
-        let mut jobs = Jobs::new(seed);
+    // Without turns, only rule S23 brings the delegation back.
+    for (seed, version) in (first..first + seeds).flat_map(|seed| [(seed, 6), (seed, NEWEST)]) {
+        let mut jobs = Jobs::of_version(seed, version);
         let rng = &mut jobs.world.rng;
         let (commit_ms, overload) = (rng.random_range(4..=20), rng.random_range(2..=6));
         let (rate, hold_ms) = (overload * 1_000 / commit_ms, rng.random_range(1..3_000));
         let case = format!(
-            "seed {seed}: {rate} jobs a second, commits of {commit_ms} ms, a hold of {hold_ms} ms"
+            "seed {seed}, table version {version}: {rate} jobs a second, commits of {commit_ms} ms, a hold of {hold_ms} ms"
         );
         jobs.world.log.commit_ms = Some(commit_ms.into());
         let run = |jobs: &mut Jobs, ms| {

@@ -1,6 +1,8 @@
-//! Finds all running processes that a command has started, without its daemons.
+//! Finds and signals all running processes that a command has started, without its daemons.
 
-use rustix::process::Pid;
+use std::collections::BTreeSet;
+
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::os::{OperatingSystem as _, Os, Process};
 
@@ -49,6 +51,26 @@ impl ProcessTree {
     /// The list is empty if the system does not show its processes. `command` is `None` if its id is unknown, or may be reused.
     pub fn processes_of(&mut self, command: Option<Pid>) -> Vec<Process> {
         self.find(command, &Os::running_processes(), Os::has_variable)
+    }
+
+    /// Signals the whole groups of these processes, which also reaches children that have started since the list was made.
+    /// Processes of other users cannot be signalled.
+    pub fn signal<'a>(&self, processes: impl IntoIterator<Item = &'a Process>, signal: Signal) {
+        let mut signalled = BTreeSet::new();
+        for process in processes {
+            match self.group_in_tree(process) {
+                Some(group) if signalled.insert(process.group) => kill_process_group(group, signal),
+                Some(_) => continue,
+                None => kill_process(process.id, signal),
+            }
+            .ok();
+        }
+    }
+
+    /// The owner's group may have the script that has started the owner. To kill(2), the groups 0 and 1 mean other processes.
+    fn group_in_tree(&self, process: &Process) -> Option<Pid> {
+        let is_in_tree = process.group > 1 && process.group != self.owner?.group;
+        is_in_tree.then(|| Pid::from_raw(process.group))?
     }
 
     fn find(
@@ -189,6 +211,15 @@ mod tests {
         assert_eq!(find(&mut tree(false, SHELL), &others), [21, 22]);
         let (pipeline, orphan) = (process(11, SHELL, OURS), process(21, INIT, OURS));
         assert_eq!(find(&mut tree(false, OURS), &[pipeline, orphan]), [21]);
+    }
+
+    #[test]
+    fn only_groups_that_the_command_has_made_are_signalled_whole() {
+        let tree = tree(true, SHELL);
+        let whole = [0, INIT, SHELL, COMMAND, 22]
+            .map(|group| tree.group_in_tree(&process(23, COMMAND, group)));
+        let whole = whole.map(|it| it.map(Pid::as_raw_pid));
+        assert_eq!(whole, [None, None, None, Some(COMMAND), Some(22)]);
     }
 
     #[test]

@@ -298,9 +298,8 @@ impl Child {
                 .any(|it| it.group == group && is_orphan(it))
         };
         for group in self.unreached_groups.extract_if(.., |it| has_orphan(*it)) {
-            for process in processes.iter().filter(|it| it.group == group) {
-                kill_process(process.id, Signal::TERM).ok();
-            }
+            let members = processes.iter().filter(|it| it.group == group);
+            self.tree.signal(members, Signal::TERM);
         }
     }
 
@@ -308,15 +307,12 @@ impl Child {
     fn signal_group(&self, processes: &[Process], signal: Signal) {
         // After the command has ended, the system may reuse its id for a group of other processes.
         if self.process_group == self.pid.as_raw_pid() && !self.has_exited() {
-            // Processes of other users cannot be signalled, neither here nor below.
+            // Processes of other users cannot be signalled.
             kill_process_group(self.pid, signal).ok();
             return;
         }
-        for process in processes {
-            if process.group == self.process_group {
-                kill_process(process.id, signal).ok();
-            }
-        }
+        let members = processes.iter().filter(|it| it.group == self.process_group);
+        self.tree.signal(members, signal);
     }
 
     /// Sends SIGTERM to all processes.
@@ -335,11 +331,8 @@ impl Child {
     /// Also signals processes in other groups, such as those that timeout(1) starts.
     fn signal_each(&self, processes: &[Process], signal: Signal) {
         self.signal_group(processes, signal);
-        for process in processes {
-            if process.group != self.process_group {
-                kill_process(process.id, signal).ok();
-            }
-        }
+        let others = processes.iter().filter(|it| it.group != self.process_group);
+        self.tree.signal(others, signal);
     }
 }
 

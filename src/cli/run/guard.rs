@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use serde::{Deserialize, Serialize};
 
 use super::deadlines::SLEEP_MAX;
@@ -208,14 +208,14 @@ fn stop_job(orders: &Orders) {
     let first = command.filter(|_| needs_term && orders.signals_command_only);
     if let Some(command) = first {
         kill_process(command, Signal::TERM).ok();
-        job.signal(&processes, Signal::CONT);
+        job.tree.signal(&processes, Signal::CONT);
     }
     let mut backoff = Backoff::new(POLL_PAUSE_MIN, SLEEP_MAX);
     while !processes.is_empty() && BootClock.now() < kill_at {
         if needs_term && !processes.iter().any(|it| Some(it.id) == first) {
-            job.signal(&processes, Signal::TERM);
+            job.tree.signal(&processes, Signal::TERM);
             // A stopped process handles SIGTERM only after it continues.
-            job.signal(&processes, Signal::CONT);
+            job.tree.signal(&processes, Signal::CONT);
             needs_term = false;
         }
         std::thread::sleep(backoff.advance().min(kill_at.since(BootClock.now())));
@@ -224,7 +224,7 @@ fn stop_job(orders: &Orders) {
     let mut backoff = Backoff::new(POLL_PAUSE_MIN, POLL_PAUSE_MAX);
     while !processes.is_empty() {
         job.tree.keep(&processes);
-        job.signal(&processes, Signal::KILL);
+        job.tree.signal(&processes, Signal::KILL);
         std::thread::sleep(backoff.advance());
         processes = job.processes();
     }
@@ -249,17 +249,5 @@ impl WatchedJob {
         processes.retain(|it| it.id != getpid());
         self.command = self.command.filter(|id| is_in_use(*id, &processes));
         processes
-    }
-
-    /// A signal to the command's own group also reaches processes that have started since the list was made.
-    fn signal(&self, processes: &[Process], signal: Signal) {
-        let group = self.command;
-        let group = group.filter(|id| kill_process_group(*id, signal).is_ok());
-        for process in processes {
-            if Some(process.group) != group.map(Pid::as_raw_pid) {
-                // Processes of other users cannot be signalled.
-                kill_process(process.id, signal).ok();
-            }
-        }
     }
 }

@@ -36,6 +36,19 @@ fn a_worker_behind_su_gets_sigterm_and_keeps_the_lock_after_a_signal_has_ended_s
 }
 
 #[test]
+fn sigterm_reaches_the_children_that_a_worker_behind_su_is_just_starting() {
+    let sidecar = FakeSidecar::start(Behavior::Good, 600_000);
+    // Each process starts the next one, so a list of them is soon out of date.
+    let worker = "relay() { [ $1 = 10 ] && echo ready; [ $1 = 300 ] || relay $(($1 + 1)) & exec sleep 600; }; relay 0";
+    for _ in 0..3 {
+        let mut job = RunningJob::start(sidecar.run().arg("x"), &format!("exec {SU} '{worker}'"));
+        assert_eq!(job.line(), "ready");
+        job.signal(Signal::TERM);
+        assert_eq!(job.end().0, Some(128 + Signal::TERM.as_raw()));
+    }
+}
+
+#[test]
 fn a_worker_behind_su_is_killed_when_the_lock_is_lost() {
     let sidecar = FakeSidecar::start(Behavior::Revoke, 600_000);
     let script = format!("{SU} 'trap \"\" TERM; echo $$; exec sleep 600'");
@@ -51,7 +64,8 @@ fn a_worker_behind_su_is_killed_when_the_lock_is_lost() {
 fn a_daemon_can_detach_after_a_reload_and_can_be_started_by_a_trap() {
     let sidecar = FakeSidecar::start(Behavior::Good, LEASE_MS);
     let attached = "setsid sh -c 'echo $$; exec sleep 600 >&- 2>&-' & wait; exit 0";
-    let from_trap = "trap 'eval \"$DAEMON\"; exit 0' TERM; sleep 600 & echo ready; wait";
+    // The trap comes second: a child that still has the handler of its shell loses the signal.
+    let from_trap = "sleep 600 & trap 'eval \"$DAEMON\"; exit 0' TERM; echo ready; wait";
     let reloading = format!("trap : HUP; {attached}");
     for (script, signal) in [(&*reloading, Signal::HUP), (from_trap, Signal::TERM)] {
         let mut job = RunningJob::start(sidecar.run().env("DAEMON", DAEMON).arg("x"), script);

@@ -165,7 +165,7 @@ fn a_job_that_stays_suspended_ends_with_its_lease() {
 #[test]
 fn ctrl_c_ends_a_worker_behind_su() {
     // No event shows that `run` has seen the worker. It looks at least once a second.
-    let worker = "trap 'echo ended; exit' TERM; sleep 3; echo ready; sleep 600 & wait";
+    let worker = "sleep 600 & trap 'echo ended; exit' TERM; sleep 3; echo ready; wait";
     let mut terminal = Terminal::start(&format!("exec $run setsid -fw sh -c \"{worker}\""));
     terminal.wait_for("ready");
     terminal.type_in("\u{3}");

@@ -154,12 +154,13 @@ def operators(binary, directory):
 
 
 def policies(binary, directory):
-    """In the end the cluster has the policies of the page's file."""
+    """In the end the cluster has the policies of the page's two files."""
+    first, grouping = (pages.only_block(f"{pages.ROOT}/docs/reference/policies.md", "yaml", section) for section in ["", "Grouping waiters"])
     with open(f"{directory}/policies.yaml", "w") as file:
-        file.write(pages.only_block(f"{pages.ROOT}/docs/reference/policies.md", "yaml"))
+        file.write(first + grouping.removeprefix("policies:\n"))
     with Site(binary, directory) as site:
         cluster = site.start(site.cluster)
         paste("policies", directory, site.prepare)
         found = cluster.wait_for_leader().get("/v1/policies")["items"]
-        if [policy["prefix"] for policy in found] != ["jobs/", "prod/migrations/"]:
+        if [policy["prefix"] for policy in found] != ["jobs/", "prod/migrations/", "prod/stock/"] or not found[-1]["group_waiters"]:
             raise Wrong(f"in the end the policies are {found}")

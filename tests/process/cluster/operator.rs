@@ -51,8 +51,11 @@ pub fn command(cluster: &TestCluster, node: u16, args: &[&str]) -> Command {
         r#"umask 0; exec "$0" "$@""#,
         env!("CARGO_BIN_EXE_sidelock"),
     ]);
-    command
-        .args(args)
-        .env("SIDELOCK_CORE_URL", cluster.url(node, ""));
+    let url = cluster.url(node, "");
+    command.args(args).env("SIDELOCK_CORE_URL", &url);
+    // With the variable alone, these prefer whatever listens on the sidecar's default port.
+    if matches!(args, ["history" | "locks" | "claims", ..]) {
+        command.args(["--core-url", &url]);
+    }
     command
 }

@@ -164,10 +164,12 @@ async fn shared_prefixes_that_cannot_work_are_refused() {
         ("sh", "overlaps"),
         (&many, "at most 32"),
     ] {
-        let pod = cluster
-            .pod()
-            .name_prefix("shop/")
-            .flags(&["--shared-prefix", shared]);
+        let pod = cluster.pod().name_prefix("shop/").flags(&[
+            "--http",
+            "127.0.0.1:0",
+            "--shared-prefix",
+            shared,
+        ]);
         let output = pod.command().output_in_time().unwrap();
         let text = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && text.contains(words), "{text}");

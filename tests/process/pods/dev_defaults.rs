@@ -84,3 +84,15 @@ fn processes_with_neighbouring_ports_run_side_by_side() {
         assert!(succeeds(&net, &dir, &dev.status_command));
     }
 }
+
+#[test]
+#[ignore = "slow: needs root and ip netns"]
+fn the_variable_of_a_node_is_enough_while_no_sidecar_has_the_default_port() {
+    let (net, dir) = (Net::new(1), tempfile::tempdir().unwrap());
+    let dev = Dev::start(&net, &dir, &["--http", "localhost:5623"]);
+    let (_, url) = dev.status_command.rsplit_once(' ').expect("a URL");
+    assert!(!succeeds(&net, &dir, "sidelock history"));
+    let mut history = net.on(1);
+    history.arg("history").env("SIDELOCK_CORE_URL", url);
+    assert!(history.status_in_time().expect("it runs").success());
+}

@@ -269,6 +269,9 @@ impl Child {
         } else {
             self.signal_group(&processes, signal);
             processes = self.outside_of_group(processes);
+            // On a terminal, a command such as timeout(1) leaves our group for one of its own.
+            let moved = processes.extract_if(.., |it| it.group == self.pid.as_raw_pid());
+            self.tree.signal(&Vec::from_iter(moved), signal);
         }
         self.note_signal(signal, processes);
     }

@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::process::{Child, ExitStatus, Stdio};
 
+use rustix::process::{Signal, kill_process};
 use sidelock_testkit::cluster::child::{TimedChild, TimedPipe};
 use sidelock_testkit::cluster::wait::until_blocking;
 use sidelock_testkit::environment::clean_command;
@@ -171,6 +172,17 @@ fn ctrl_c_ends_a_worker_behind_su() {
     terminal.type_in("\u{3}");
     terminal.wait_for("ended");
     assert_eq!(terminal.end().1.code(), Some(128 + 2));
+}
+
+#[test]
+fn sigterm_reaches_a_command_that_has_made_its_own_process_group() {
+    let job = "timeout 600 sh -c 'echo ready; exec sleep 600'";
+    let mut terminal = Terminal::start(&format!("echo pid-$$-; exec $run {job}"));
+    terminal.wait_for("pid-");
+    let run = pid(&terminal.wait_for("-"));
+    terminal.wait_for("ready");
+    kill_process(run, Signal::TERM).expect("it lives");
+    assert_eq!(terminal.end().1.code(), Some(128 + Signal::TERM.as_raw()));
 }
 
 #[test]

@@ -67,10 +67,13 @@ impl ProcessTree {
         }
     }
 
-    /// The owner's group may have the script that has started the owner. To kill(2), the groups 0 and 1 mean other processes.
+    /// `None` for the owner's group, which can include the script that started the owner. Also for the groups 0 and 1, because
+    /// kill(2) reads them as "my own group" and "every process".
     fn group_in_tree(&self, process: &Process) -> Option<Pid> {
-        let is_in_tree = process.group > 1 && process.group != self.owner?.group;
-        is_in_tree.then(|| Pid::from_raw(process.group))?
+        if process.group <= 1 || process.group == self.owner?.group {
+            return None;
+        }
+        Pid::from_raw(process.group)
     }
 
     fn find(

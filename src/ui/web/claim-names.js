@@ -25,6 +25,12 @@ export function isCandidate({ app }) {
   return app?.candidate === true;
 }
 
+/**
+ * A claim id is unique only within its sidecar.
+ * @param {Claim} claim
+ */
+export const claimKey = ({ identity, claim_id: id }) => `${id} ${identity}`;
+
 /** @param {Claim} claim */
 function isRedisClaim({ claim_id: id }) {
   return /^redis-([0-9a-f]{2}~|[0-9a-f]{32}$)/.test(id);

@@ -5,17 +5,23 @@ const GAP = { x: 64, y: 14 };
 /** Space around each connected component. Edges within a column and backward edges run through it. */
 const MARGIN = { side: 24, top: 8, bottom: 24 };
 const SORT_PASSES = 4;
+/** Short columns are centered within this height at most, so that a long queue does not move its holder out of view. */
+const CENTERED_HEIGHT_MAX = 280;
 
 /**
  * `nodes` is a list of {id, width, height}, `edges` of {from, to, ignoreForLayout}. An edge with `ignoreForLayout` does
  * not influence the positions. Returns the total size, and a map from node id to {x, y, width, height, column}.
+ * With `mayStack`, a component that is wider than `maxWidth` becomes a single column.
  */
-export function layoutGraph(nodes, edges, maxWidth) {
+export function layoutGraph(nodes, edges, maxWidth, mayStack) {
   const positions = new Map();
   let [left, top, bottom, totalWidth] = [0, 0, 0, 0];
   // Components follow each other in rows, like words in a text.
   for (const component of connectedComponents(nodes, edges)) {
-    const { boxes, width, height } = layoutComponent(component, edges);
+    const columns = columnsOf(component, edges);
+    const wide = placeColumns(columns);
+    // The end of a chain is the cause of all its waits, so a stack begins with it.
+    const { boxes, width, height } = mayStack && wide.width > maxWidth ? placeColumns([columns.toReversed().flat()]) : wide;
     if (left > 0 && left + width > maxWidth) [left, top] = [0, bottom];
     for (const { id, x, y, ...rest } of boxes) positions.set(id, { x: x + left, y: y + top, ...rest });
     left += width;
@@ -55,16 +61,19 @@ function neighboursOf(nodes, edges) {
   return neighbours;
 }
 
-function layoutComponent(nodes, allEdges) {
+function columnsOf(nodes, allEdges) {
   const ids = new Set(nodes.map(({ id }) => id));
   const edges = allEdges.filter(({ from, ignoreForLayout }) => ids.has(from) && !ignoreForLayout);
-  const columns = sortColumns(assignColumns(nodes, edges), neighboursOf(nodes, edges));
+  return sortColumns(assignColumns(nodes, edges), neighboursOf(nodes, edges));
+}
+
+function placeColumns(columns) {
   const heights = columns.map((column) => column.reduce((sum, { height }) => sum + height + GAP.y, -GAP.y));
   const maxHeight = Math.max(...heights);
   const boxes = [];
   let x = MARGIN.side;
   columns.forEach((column, index) => {
-    let y = MARGIN.top + (maxHeight - heights[index]) / 2;
+    let y = MARGIN.top + Math.max(0, Math.min(maxHeight, CENTERED_HEIGHT_MAX) - heights[index]) / 2;
     for (const { id, width, height } of column) {
       boxes.push({ id, x, y, width, height, column: index });
       y += height + GAP.y;

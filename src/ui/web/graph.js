@@ -12,9 +12,9 @@ const drawnGraphs = new WeakMap(); // from the SVG element to what it shows
 
 /**
  * `nodes` is a list of {id, kind, label, subLabel, tooltip, href}, `edges` of {from, to, kind, label, tooltip,
- * ignoreForLayout}. `kind` becomes a CSS class.
+ * ignoreForLayout}. `kind` becomes a CSS class. For `mayStack`, see `layoutGraph`.
  */
-export function drawGraph(svgNode, nodes, edges) {
+export function drawGraph(svgNode, nodes, edges, { mayStack = false } = {}) {
   const maxWidth = svgNode.parentElement.clientWidth;
   // Drawing an unchanged graph again every second would lose the focus and the tooltip.
   const content = JSON.stringify([nodes, edges, maxWidth]);
@@ -22,7 +22,7 @@ export function drawGraph(svgNode, nodes, edges) {
   drawnGraphs.set(svgNode, content);
 
   const boxes = nodes.map((node) => ({ ...node, ...boxSize(node) }));
-  const { positions, width, height } = layoutGraph(boxes, edges, maxWidth);
+  const { positions, width, height } = layoutGraph(boxes, edges, maxWidth, mayStack);
   const focusedKey = svgNode.contains(document.activeElement) ? document.activeElement.dataset.key : undefined;
   svgNode.setAttribute('width', width);
   svgNode.setAttribute('height', height);

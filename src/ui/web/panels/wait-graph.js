@@ -1,8 +1,8 @@
-// The wait-for graph: which claim waits for which lock, and which claim holds it.
+// The wait-for graph: which owner waits for which lock, and which owner holds it.
 
-import { claimName, isCandidate, nameElement, partyName, processText } from '../claim-names.js';
-import { byId, setText } from '../dom.js';
-import { pluralize, shorten } from '../format.js';
+import { claimKey, claimName, isCandidate, nameElement, partyName, processText } from '../claim-names.js';
+import { byId, el, setText, updateChildren } from '../dom.js';
+import { formatInteger, pluralize, shorten } from '../format.js';
 import { drawGraph } from '../graph.js';
 import { identityElement, splitIdentity } from '../identity.js';
 import { lockHref, lockLink, showLockList } from '../selected-lock.js';
@@ -16,15 +16,17 @@ export function createWaitGraphPanel() {
   const table = createEdgeTable();
   byId('wait-graph-table').append(table.element);
   return {
-    update({ waits }) {
+    update({ waits, contention }) {
       const { blocked = [], standbys = [] } = Object.groupBy(waits?.edges ?? [], ({ waiter }) => (isCandidate(waiter) ? 'standbys' : 'blocked'));
       const { nodes, edges, complete } = buildGraph(blocked);
       statusLine.update(waits, hintFor(waits, complete));
       if (waits === undefined) return;
-      byId('wait-graph-empty').hidden = blocked.length > 0;
+      const unlisted = locksWithUnlistedWaiters(waits, contention);
+      showWaiterCounts(byId('wait-graph-unlisted'), unlisted);
+      byId('wait-graph-empty').hidden = blocked.length + unlisted.length > 0;
       byId('wait-graph-content').hidden = blocked.length === 0;
       showLockList(byId('wait-graph-elections'), standbys);
-      drawGraph(byId('wait-graph-svg'), nodes, edges);
+      drawGraph(byId('wait-graph-svg'), nodes, edges, { mayStack: true });
       table.update(blocked);
       setText(byId('wait-graph-count'), pluralize(blocked.length, 'edge'));
     },
@@ -34,6 +36,18 @@ export function createWaitGraphPanel() {
 function hintFor(waits, complete) {
   if (waits?.truncated) return 'There are too many waiting claims to show all of them.';
   return complete ? '' : 'The graph is incomplete. The table shows all edges.';
+}
+
+/** A queue within one sidecar has no edges, but the sidecar reports its length. */
+function locksWithUnlistedWaiters({ edges }, contention) {
+  const listed = new Set(edges.map(({ lock }) => lock));
+  return (contention?.items ?? []).filter(({ lock, waiters }) => waiters > 0 && !listed.has(lock));
+}
+
+function showWaiterCounts(paragraph, items) {
+  paragraph.hidden = items.length === 0;
+  updateChildren(paragraph.querySelector('span'), items, ({ lock }) => lock, ({ lock }) => el('span', {}, lockLink(lock), el('span')),
+    (node, { waiters }) => setText(node.lastChild, ` (${formatInteger(waiters)} waiting) `));
 }
 
 /**
@@ -50,7 +64,7 @@ function buildGraph(waits) {
   };
   for (const { lock, waiter, blocker, held } of waits) {
     const lockNode = createLockNode(lock);
-    const [waiterNode, blockerNode] = [waiter, blocker].map(createClaimNode);
+    const [waiterNode, blockerNode] = [waiter, blocker].map(createOwnerNode);
     const newNodes = [lockNode, waiterNode, blockerNode].filter(({ id }) => !nodes.has(id));
     if (nodes.size + newNodes.length > DRAWN_NODES_MAX) {
       complete = false;
@@ -59,7 +73,9 @@ function buildGraph(waits) {
     for (const node of newNodes) nodes.set(node.id, node);
     addEdge(waiterNode, lockNode, 'waits-for', `${claimName(waiter)} waits for ${lock}`);
     if (held) addEdge(lockNode, blockerNode, 'held-by', `${lock} is held by ${claimName(blocker)}`);
-    else addEdge(waiterNode, blockerNode, 'behind', `${claimName(blocker)} is ahead of ${claimName(waiter)} for ${lock}`);
+    else if (waiterNode.id !== blockerNode.id) {
+      addEdge(waiterNode, blockerNode, 'behind', `${claimName(blocker)} is ahead of ${claimName(waiter)} for ${lock}`);
+    }
   }
   return { nodes: [...nodes.values()], edges: [...edges.values()], complete };
 }
@@ -68,20 +84,19 @@ function createLockNode(name) {
   return { id: `lock ${name}`, kind: 'lock', label: name, tooltip: `lock ${name}`, href: lockHref(name) };
 }
 
-function createClaimNode(claim) {
-  const { claim_id: claimId, identity } = claim;
+/**
+ * As in deadlock detection, the claims of one owner in one sidecar are one node, which links the waits of a chain. A claim
+ * without an owner has its id as the owner.
+ */
+function createOwnerNode(claim) {
+  const { claim_id: claimId, owner, identity } = claim;
   return {
-    id: claimKey(claim),
+    id: `owner ${identity} ${owner}`,
     kind: 'claim',
     label: shorten(claimName(claim), 24),
     subLabel: shorten(splitIdentity(identity).pod, 20),
     tooltip: [partyName(claim), processText(claim), `claim ${claimId} on ${identity}`].filter(Boolean).join(', '),
   };
-}
-
-/** A claim id is unique only within its sidecar. */
-function claimKey({ identity, claim_id: claimId }) {
-  return `claim ${identity} ${claimId}`;
 }
 
 function createEdgeTable() {

@@ -9,8 +9,8 @@ const UNBROKEN_CHARS_MAX = 20;
  * Returns the element and a function that shows new rows.
  *
  * `columns` is a list of {header, value(row), numeric}, where `value` returns text or a node. `keyOf(row)` identifies a
- * row across updates. `emptyText` replaces a table without rows. A column with `sort` has a button with this value in
- * `data-sort`; the caller sorts the rows, and reports their order with `showOrder`.
+ * row across updates. `emptyText` replaces a table without rows, unless `update` gets another text. A column with `sort`
+ * has a button with this value in `data-sort`; the caller sorts the rows, and reports their order with `showOrder`.
  */
 export function createTable(caption, columns, keyOf, emptyText = '') {
   const headers = columns.map(({ header, numeric, sort }) => el('th', { scope: 'col', class: numeric && 'numeric' },
@@ -31,7 +31,8 @@ export function createTable(caption, columns, keyOf, emptyText = '') {
     const empty = cells.every((cell) => cell.textContent === '');
     for (const cell of [headers[index], ...cells]) cell.hidden = empty;
   };
-  const update = (rows) => {
+  const update = (rows, whenEmpty = emptyText) => {
+    setText(emptyMessage, whenEmpty);
     scrollArea.hidden = rows.length === 0;
     emptyMessage.hidden = rows.length > 0;
     updateChildren(body, rows, keyOf, createRow, updateRow);

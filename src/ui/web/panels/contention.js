@@ -1,7 +1,7 @@
 // The most contended locks of a selected time window.
 
 import { get } from '../api.js';
-import { byId, setText } from '../dom.js';
+import { byId, el, setText } from '../dom.js';
 import { durationElement, formatDuration, integerElement, pluralize, triesText } from '../format.js';
 import { lockLink } from '../selected-lock.js';
 import { createTable } from '../table.js';
@@ -12,6 +12,7 @@ import { createStatusLine } from './status-line.js';
 const REQUEST_INTERVAL_MS = 5_000;
 /** The locks in an overview and in the table. */
 const LOCKS_SHOWN = 20;
+const MS_OF_WINDOW = { '1m': 60_000, '10m': 600_000, '1h': 3_600_000 };
 
 export function createContentionPanel() {
   const statusLine = createStatusLine('contention');
@@ -20,8 +21,12 @@ export function createContentionPanel() {
   let lastMinute;
   let requestedAt = -Infinity;
 
-  const showTable = ({ items, total }) => {
-    table.update(items);
+  const showTable = ({ items, total, window, covers_ms: covered }) => {
+    table.update(items, covered ? `No wait is recorded for the last ${formatDuration(covered)}.` : 'No wait is recorded.');
+    // Servers of earlier releases do not report which time their figures cover.
+    const isPartial = covered !== undefined && covered < MS_OF_WINDOW[window];
+    byId('contention-coverage').hidden = !isPartial;
+    if (isPartial) setText(byId('contention-coverage'), coverageText(covered));
     setText(byId('contention-total'), totalText(total));
   };
   const requestWindow = async () => {
@@ -53,6 +58,11 @@ export function createContentionPanel() {
   };
 }
 
+function coverageText(covered) {
+  if (covered === 0) return 'The figures of this time are unknown, because only a leader keeps them.';
+  return `These figures cover only the last ${formatDuration(covered)}. A new leader starts without figures.`;
+}
+
 function totalText({ waits, wait_ms: waited, holds, recalls, refused_tries: refused }) {
   const counts = [pluralize(waits, 'wait'), triesText(refused), pluralize(holds, 'hold'), pluralize(recalls, 'recall')].join(', ');
   return `All locks together: ${counts}; total waiting time ${formatDuration(waited)}.`;
@@ -70,7 +80,8 @@ function createContentionTable() {
     { header: 'Time held', value: (item) => durationElement(item.hold_ms), numeric: true },
     { header: 'Recalls', value: (item) => integerElement(item.recalls), numeric: true },
     { header: 'Refused tries', value: (item) => integerElement(item.refused_tries), numeric: true },
-  ], (item) => item.lock, 'No claim had to wait.');
+    { header: 'Main blocker', value: ({ blocker }) => blocker && el('strong', {}, blocker) },
+  ], (item) => item.lock);
 }
 
 /** The server counts in bounded memory: a lock that replaces another one in its list inherits the time of that lock. */

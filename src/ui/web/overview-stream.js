@@ -5,6 +5,8 @@ import { BASE_PATH } from './api.js';
 /** The server sends an event every second, so a longer silence means that the connection is broken. */
 const SILENCE_MAX_MS = 5_000;
 const RETRY_DELAYS_MS = [500, 1_000, 2_000, 5_000];
+/** The server has not heard from a leader since it started. */
+const UNKNOWN_AGE_MS = 2 ** 32 - 1;
 
 /** Calls `onOverview(overview)` for each event, and `onConnection(connected)` with the state of the connection. */
 export function subscribeToOverviews(onOverview, onConnection) {
@@ -48,4 +50,9 @@ export function subscribeToOverviews(onOverview, onConnection) {
  */
 export function timeOfOverview({ unix_ms: now, replay }) {
   return replay ? Date.parse(replay.current.time ?? '') || 0 : now;
+}
+
+/** @param {number} ms the age of some data in an overview */
+export function isKnownAge(ms) {
+  return ms > 0 && ms < UNKNOWN_AGE_MS;
 }

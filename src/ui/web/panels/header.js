@@ -1,24 +1,29 @@
 // The bar at the top: the server that sends the data, its state, the state of the connection, and the Pause button.
-// A banner below it reports a lost connection.
+// Banners below it report a lost connection and a lost quorum.
 
 import { byId, setText } from '../dom.js';
 import { formatDuration } from '../format.js';
+import { outageOf } from '../outage.js';
 
 export function createHeader() {
   let connected; // undefined until the first event or error
   let paused = false;
   let drainMessage = ''; // stays in the banner when the drained sidecar stops and the connection is lost
   let updatedAt;
+  let outage;
 
   const showConnection = () => {
     if (paused) showBadge('connection', 'paused', 'warn');
-    else if (connected) showBadge('connection', 'live', 'good');
+    else if (connected) showBadge('connection', 'live', outage ? '' : 'good');
     else showBadge('connection', 'disconnected', 'bad');
     document.body.classList.toggle('disconnected', connected === false);
     const connectionMessage = connected === false ? `No connection to ${location.host}. Trying again.` : '';
     const banner = `${drainMessage} ${connectionMessage}`.trim();
     setText(byId('banner-text'), banner);
     byId('banner').hidden = banner === '';
+    setText(byId('outage-title'), outage?.title);
+    setText(byId('outage-effects'), outage?.effects);
+    byId('outage').hidden = !outage || !connected;
   };
   // In an element of its own, because screen readers announce every change of the banner's text.
   const showAge = () => {
@@ -52,6 +57,8 @@ export function createHeader() {
     },
     update(overview) {
       updatedAt = performance.now();
+      outage = outageOf(overview);
+      showConnection();
       const { text, level } = serverState(overview);
       showBadge('server-state', text, level);
       const server = serverName(overview);

@@ -2,9 +2,7 @@
 
 import { byId, setText } from '../dom.js';
 import { formatDuration } from '../format.js';
-
-/** The server has not heard from a leader since it started. */
-const UNKNOWN_AGE_MS = 2 ** 32 - 1;
+import { isKnownAge } from '../overview-stream.js';
 
 const FORBIDDEN = 'This panel needs the right to read locks. The access rules do not give it to this identity.';
 
@@ -51,7 +49,6 @@ function freshnessWarning(data) {
   if (data === undefined) return 'This data is not available at the moment. The panel shows the last known state.';
   // A replay shows the past on purpose.
   if (data.consistency === 'linearizable' || data.sidelock_mode === 'replay') return '';
-  const isKnown = data.age_ms > 0 && data.age_ms < UNKNOWN_AGE_MS;
-  const age = isKnown ? ` It is at most ${formatDuration(data.age_ms)} old.` : '';
+  const age = isKnownAge(data.age_ms) ? ` It is at most ${formatDuration(data.age_ms)} old.` : '';
   return `This data is not confirmed by a quorum and may be out of date.${age}`;
 }

@@ -3,12 +3,14 @@
 import { setText } from '../dom.js';
 import { formatDuration, formatInteger, formatTime, pluralize } from '../format.js';
 import { fromInert, inert } from '../inert-text.js';
+import { outageOf } from '../outage.js';
 import { timeOfOverview } from '../overview-stream.js';
 import { drawAxis, drawGroups } from '../timeline/chart.js';
+import { describeGaps, describeNoBlame } from '../timeline/coverage.js';
 import { createDetails, describeSpan } from '../timeline/details.js';
 import { HistoryFeed, RECORDS_MAX } from '../timeline/feed.js';
 import { followPointer } from '../timeline/gestures.js';
-import { counterparts, groupByLock, overlap, rankServices } from '../timeline/lanes.js';
+import { counterparts, groupByLock, isContended, isQuiet, overlap, rankServices } from '../timeline/lanes.js';
 import { drawRanking } from '../timeline/ranking.js';
 import { buildSpans, isBlocked, spanId } from '../timeline/spans.js';
 import { changeUrlState, readUrlState } from '../url-state.js';
@@ -17,10 +19,12 @@ import { isInCurrentView } from '../views.js';
 /**
  * @typedef {import('../timeline/spans.js').Span} Span
  * @typedef {import('../timeline/lanes.js').Range} Range
+ * @typedef {import('../timeline/coverage.js').Coverage} Coverage
  * @typedef {object} Overview
  * @property {number} unix_ms
- * @property {object} [mode] only at a sidecar
- * @property {{node?: number, leader?: number}} [cluster]
+ * @property {import('../outage.js').Mode} [mode] only at a sidecar
+ * @property {import('../outage.js').Cluster} [cluster]
+ * @property {{items: {lock: string, waiters: number}[]}} [contention]
  * @property {{current: {revision: number, time?: string}}} [replay]
  */
 
@@ -53,6 +57,9 @@ export class TimelinePanel {
   #now = 0;
   /** The time that the loaded records describe. Bars end here at the latest, because a later end may not be loaded yet. */
   #loadedUntil = 0;
+  /** @type {import('../outage.js').Outage | undefined} */
+  #outage;
+  #showsQuietLocks = false;
   #dueAt = 0;
   #showDetails = createDetails(part('details'));
 
@@ -61,7 +68,7 @@ export class TimelinePanel {
     followPointer({ lanes: part('lanes'), axis: part('axis'), brush: part('brush') }, {
       select: (span) => this.#select(span),
       zoom: (left, right) => this.#zoom(left, right),
-      describe: (span) => describeSpan(span, this.#loadedUntil),
+      describe: (span) => describeSpan(span, this.#loadedUntil, !this.#outage),
     });
     addEventListener('hashchange', () => this.#followUrl());
     // Drawing can add a scroll bar, which must not happen during the observer's call.
@@ -74,6 +81,7 @@ export class TimelinePanel {
     const { replay } = overview;
     const hasMoved = replay?.current.revision !== this.#overview?.replay?.current.revision;
     this.#overview = overview;
+    this.#outage = outageOf(overview);
     this.#now = replay ? timeOfOverview(overview) : Math.max(this.#now, overview.unix_ms);
     const isDue = !replay && performance.now() >= this.#dueAt;
     if (hasMoved) this.#closeFeed();
@@ -97,6 +105,10 @@ export class TimelinePanel {
     part('lanes').addEventListener('keydown', ({ key }) => {
       if (key === 'Escape') this.#select(undefined);
       if (key === 'ArrowLeft' || key === 'ArrowRight') this.#selectNextWait(key === 'ArrowLeft' ? -1 : 1);
+    });
+    part('quiet').addEventListener('click', () => {
+      this.#showsQuietLocks = !this.#showsQuietLocks;
+      this.#draw();
     });
     part('ranking').addEventListener('click', ({ target }) => {
       const key = target instanceof Element && target.closest('li')?.dataset.key;
@@ -144,8 +156,12 @@ export class TimelinePanel {
     if (feed !== this.#feed) return;
     const began = performance.now();
     this.#history = buildSpans(feed);
+    // Without a quorum, a claim may have ended without a record.
+    if (this.#outage) until = Math.min(until, Math.max(this.#outage.since, feed.since));
     // Records can be newer than the last overview, and the leader's clock can be ahead.
-    for (const { start, end } of this.#history.spans) until = Math.max(until, end === Infinity ? start : end);
+    for (const { start, end, beganEarlier } of this.#history.spans) {
+      if (end < Infinity || !beganEarlier) until = Math.max(until, end === Infinity ? start : end);
+    }
     this.#now = Math.max(this.#now, until);
     this.#loadedUntil = Math.min(until, feed.lagsAt);
     this.#draw();
@@ -160,33 +176,69 @@ export class TimelinePanel {
     const wanted = this.#wantedRange();
     const range = this.#range = wanted.period ? withoutEmptyStart(wanted, spans) : wanted;
     const selected = this.#selected = id ? findSpan(spans, id) : undefined;
-    const { groups, total } = groupByLock(spans, { from: range.from, to: Math.min(range.to, now) }, selected);
+    const contended = (wanted.period && this.#overview.contention?.items) || [];
+    const waiters = new Map(contended.map((item) => [item.lock, item.waiters]));
+    const locks = groupByLock(spans, { from: range.from, to: Math.min(range.to, now) }, selected, waiters);
+    const { groups } = locks;
+    const coverage = this.#coverageOf(wanted);
     this.#groups = groups;
     const others = selected ? counterparts(selected, spans, now) : [];
     const { width } = part('axis').getBoundingClientRect();
-    const scene = { ...range, now, width, selected, related: new Set(others.map(({ span }) => span)) };
-    const shown = groups.filter((group, index) => index < LOCKS_MAX || group.lock === selected?.lock);
+    const scene = { ...range, ...coverage, now, width, selected, related: new Set(others.map(({ span }) => span)) };
+    const { shown, omitted } = this.#foldQuietLocks(locks);
     drawAxis(part('axis'), scene);
     drawGroups(part('groups'), shown, scene);
     drawRanking(part('ranking'), rankServices(groups));
+    setText(part('blameless'), describeNoBlame(locks, coverage));
     part('details').hidden = !selected;
     if (selected) {
-      setText(part('sentence'), describeSpan(selected, now));
+      setText(part('sentence'), describeSpan(selected, now, !this.#outage));
       this.#showDetails(selected, others, now);
     }
     part('period').value = wanted.period;
     part('now').disabled = wanted.period !== '';
     setText(part('range'), this.#now ? `${formatTime(range.from).slice(0, 10)} UTC, ${formatDuration(range.to - range.from)}` : '');
-    this.#showRemarks(total - shown.length);
+    this.#showRemarks(omitted, coverage);
   }
 
-  /** @param {number} hiddenLocks */
-  #showRemarks(hiddenLocks) {
+  /**
+   * @param {Range} range
+   * @returns {Coverage}
+   */
+  #coverageOf({ from, to }) {
+    const { completeFrom = from, problems = [], isBehind } = this.#feed ?? {};
+    const incompleteBefore = completeFrom > from ? completeFrom : undefined;
+    const unconfirmedAfter = this.#outage && this.#outage.since < to ? this.#outage.since : undefined;
+    const isLoaded = !isBehind && problems.length === 0 && this.#history.undated === 0;
+    return { incompleteBefore, unconfirmedAfter, isComplete: isLoaded && (incompleteBefore ?? unconfirmedAfter) === undefined };
+  }
+
+  /**
+   * Chooses the groups to draw. If anybody has waited, one line stands for all quiet locks. `omitted` counts the other locks.
+   * @param {{groups: import('../timeline/lanes.js').LockGroup[], total: number}} locks
+   */
+  #foldQuietLocks({ groups, total }) {
+    const canFold = groups.some(isContended) && groups.slice(0, LOCKS_MAX).some(isQuiet);
+    const isFolded = canFold && !this.#showsQuietLocks;
+    const shown = groups.filter((group, index) => (index < LOCKS_MAX && !(isFolded && isQuiet(group))) || group.lock === this.#selected?.lock);
+    part('quiet').hidden = !canFold;
+    part('quiet').ariaExpanded = String(!isFolded);
+    setText(part('quiet'), `${pluralize(total - groups.filter((group) => !isQuiet(group)).length, 'lock')} without a recorded wait`);
+    return { shown, omitted: isFolded ? 0 : total - shown.length };
+  }
+
+  /**
+   * @param {number} hiddenLocks
+   * @param {Coverage} coverage
+   */
+  #showRemarks(hiddenLocks, coverage) {
     const { problems = [], isLoaded, isBehind, isTruncated } = this.#feed ?? {};
     const { cluster, replay } = this.#overview ?? {};
     const { undated } = this.#history;
     setText(part('status'), problems.join(' '));
     part('status').hidden = problems.length === 0;
+    setText(part('gaps'), describeGaps(coverage));
+    part('gaps').hidden = part('gaps').textContent === '';
     part('empty').hidden = this.#groups.length > 0 || problems.length > 0;
     const nothing = isTruncated ? 'The page has no records of this time. Select a lock or a prefix to load fewer.'
       : 'The history has no claims in this time. A longer period may have some.';

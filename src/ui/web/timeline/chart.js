@@ -1,8 +1,9 @@
 // Draws the lanes. All bars of one kind in a lane are one SVG path, so that thousands of them need a few elements.
 
 import { el, setText, svg, updateChildren } from '../dom.js';
-import { formatDuration, formatTime, pluralize, triesText } from '../format.js';
+import { formatTime, pluralize, triesText } from '../format.js';
 import { fragmentWith } from '../url-state.js';
+import { describeGroup, durationText } from './coverage.js';
 import { labelOf } from './labels.js';
 import { shownLanes } from './lanes.js';
 import { isBlocked, isStandby, markOf } from './spans.js';
@@ -12,7 +13,7 @@ import { isBlocked, isStandby, markOf } from './spans.js';
  * @typedef {import('./lanes.js').Range} Range
  * @typedef {import('./lanes.js').Lane} Lane
  * @typedef {import('./lanes.js').LockGroup} LockGroup
- * @typedef {Range & {width: number, now: number, selected?: Span, related: Set<Span>}} Scene
+ * @typedef {Range & import('./coverage.js').Coverage & {width: number, now: number, selected?: Span, related: Set<Span>}} Scene
  * @typedef {{span: Span, left: number, right: number, middle: number}} Bar
  */
 
@@ -78,8 +79,7 @@ export function drawGroups(parent, groups, scene) {
   updateChildren(parent, groups, (/** @type {LockGroup} */ { lock }) => lock, create,
     (/** @type {Element} */ { children: [heading, lanes] }, /** @type {LockGroup} */ group) => {
       heading.children[0].setAttribute('href', fragmentWith({ lock: group.lock, span: undefined }));
-      const facts = [group.waited >= 1 && `${formatDuration(group.waited)} of waiting`, group.refused && triesText(group.refused)];
-      setText(heading.children[1], facts.filter(Boolean).join(', ') || (group.hasStandbys ? 'election' : 'nobody waited'));
+      setText(heading.children[1], describeGroup(group, scene));
       const shown = shownLanes(group.lanes);
       updateChildren(lanes, shown, (/** @type {Lane} */ lane) => lane.key || lane.name, createLane,
         (/** @type {Element} */ node, /** @type {Lane} */ lane) => {
@@ -118,7 +118,7 @@ function drawLane(node, lane, scene) {
     return related.has(span) ? 'related' : selected ? 'faded' : '';
   };
   const grid = ticksOf(scene).times.map((time) => `M${xOf(scene, time)} 0v${height}`).join('');
-  const shapes = [svg('path', { class: 'ticks', d: grid })];
+  const shapes = [svg('path', { class: 'ticks', d: grid }), ...gapShapes(scene, height)];
   if (selected?.lock === lane.spans[0].lock) {
     const x = xOf(scene, selected.start);
     shapes.push(svg('rect', { class: 'band', x, height, width: Math.max(1, xOf(scene, Math.min(selected.end, scene.now)) - x) }));
@@ -126,9 +126,10 @@ function drawLane(node, lane, scene) {
   for (const [classes, alike] of Map.groupBy(bars, ({ span }) => `bar ${styleOf(span)} ${emphasis(span)}`)) {
     shapes.push(svg('path', { class: classes, d: alike.map(outline).join('') }));
   }
-  for (const { span, left, right, middle } of bars) {
+  for (const bar of bars) {
+    const { span, left, right, middle } = bar;
     const text = right - left > 40 ? barText(span, scene.now) : '';
-    if (text && text.length * 6.5 + 16 < right - left) {
+    if (text && text.length * 6.5 + 16 < right - left && !bars.some((other) => overlaps(bar, other))) {
       shapes.push(svg('text', { class: `on-${styleOf(span)} ${emphasis(span)}`, x: left + 9, y: middle + 4 }, text));
     }
   }
@@ -139,6 +140,25 @@ function drawLane(node, lane, scene) {
   track.replaceChildren(...shapes);
   barsOfTrack.set(track, [...bars, ...marks]);
   node.classList.toggle('involved', lane.spans.some((span) => span === selected || related.has(span)));
+}
+
+/**
+ * Shades the times for which the lanes may be incomplete.
+ * @param {Scene} scene
+ * @param {number} height
+ */
+function gapShapes(scene, height) {
+  const { from, to, incompleteBefore = from, unconfirmedAfter = to } = scene;
+  return [[from, incompleteBefore], [unconfirmedAfter, to]].map((times) => times.map((time) => xOf(scene, time)))
+    .filter(([left, right]) => left < right).map(([left, right]) => svg('rect', { class: 'gap', x: left, width: right - left, height }));
+}
+
+/**
+ * @param {Bar} bar
+ * @param {Bar} other
+ */
+function overlaps(bar, other) {
+  return other !== bar && other.middle === bar.middle && other.left < bar.right - BAR_WIDTH_MIN && bar.left + BAR_WIDTH_MIN < other.right;
 }
 
 /**
@@ -209,8 +229,8 @@ function outline({ span, left, right, middle }) {
  * @param {Span} span
  * @param {number} now
  */
-function barText({ kind, count, duration, start, end }, now) {
+function barText({ kind, count, duration, start, end, beganEarlier }, now) {
   if (kind === 'tries') return triesText(count);
   if (kind === 'counted') return count ? pluralize(count, 'grant') : 'grants not reported';
-  return start === -Infinity ? 'began earlier' : formatDuration(duration ?? Math.min(end, now) - start);
+  return durationText(duration ?? Math.min(end, now) - start, beganEarlier);
 }

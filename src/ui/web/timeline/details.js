@@ -5,6 +5,7 @@ import { el, setText } from '../dom.js';
 import { formatDuration, formatTime, pluralize } from '../format.js';
 import { identityElement } from '../identity.js';
 import { createTable } from '../table.js';
+import { durationText } from './coverage.js';
 import { findBlocker, partyOf } from './lanes.js';
 import { isBlocked, isStandby, spanId } from './spans.js';
 
@@ -32,17 +33,18 @@ const ENDINGS = {
  * @param {Span} span
  * @param {number} now
  */
-const durationOf = ({ duration, start, end }, now) => duration ?? Math.min(end, now) - start;
+const durationOf = ({ duration, start, end }, now) => duration ?? Math.max(0, Math.min(end, now) - start);
 
 /**
  * @param {Span} span
  * @param {number} now
+ * @param {boolean} isConfirmed whether a quorum confirms that open spans go on
  */
-export function describeSpan(span, now) {
+export function describeSpan(span, now, isConfirmed) {
   const { kind, lock, count = 0, cause, note } = span;
   const { name } = partyOf(span);
   const ms = durationOf(span, now);
-  const time = Number.isFinite(ms) ? formatDuration(ms) : 'longer than shown';
+  const time = span.beganEarlier && ms === 0 ? 'an unknown time' : durationText(ms, span.beganEarlier);
   if (kind === 'tries') return `${name} was refused ${lock} ${count === 1 ? 'once' : `${pluralize(count, 'time')} in ${time}`}.`;
   const known = kind === 'wait' && cause === 'released' ? undefined : ENDINGS[cause ?? ''];
   const ending = `${known ?? 'timed out or gave up'}${note ? ` (${note})` : ''}`;
@@ -53,6 +55,7 @@ export function describeSpan(span, now) {
       : `The sidecar ${name} grants ${lock} by itself. It reports to whom when it returns the delegation.`;
   }
   if (span.end === Infinity) {
+    if (!isConfirmed) return `${name} had ${kind === 'hold' ? `held ${lock} for ${time}` : `waited ${time} for ${lock}`} when the quorum was lost.`;
     if (isStandby(span)) return `${name} has stood by for ${time} in the election ${lock}.`;
     if (kind === 'wait') return `${name} has waited ${time} for ${lock}, and still waits.`;
     return `${name} has held ${lock} for ${time}, and still holds it.${note ? ` A break was requested (${note}).` : ''}`;
@@ -63,12 +66,12 @@ export function describeSpan(span, now) {
 }
 
 /**
- * Empty if the wait took no time, or began before the loaded records.
+ * Empty if the wait took no time.
  * @param {import('./lanes.js').Blocker} blocker
  * @param {number} waited
  */
 function describeBlocker({ span, ms, service, serviceMs, holds }, waited) {
-  if (ms === 0 || !Number.isFinite(waited)) return '';
+  if (ms === 0) return '';
   const share = (/** @type {number} */ part) => `${formatDuration(part)} (${Math.round((100 * part) / waited)}\u00a0%)`;
   if (span.kind === 'counted') return `The sidecar ${service} granted the lock by itself for ${share(serviceMs)} of this wait.`;
   const total = `${service} held the lock for ${share(serviceMs)} of this wait, in ${pluralize(holds, 'hold')}.`;
@@ -83,8 +86,8 @@ export function createDetails(parent) {
   const columns = [
     { header: 'Role', value: ({ role }) => role },
     { header: 'Who', value: ({ span }) => el('strong', {}, partyOf(span).name) },
-    { header: 'For', value: ({ ms }) => (Number.isFinite(ms) ? el('data', { value: ms }, formatDuration(ms)) : ''), numeric: true },
-    { header: 'Since (UTC)', value: ({ span }) => (Number.isFinite(span.start) ? formatTime(span.start).slice(11) : '') },
+    { header: 'For', value: ({ span, ms }) => el('data', { value: ms }, durationText(ms, span.beganEarlier)), numeric: true },
+    { header: 'Since (UTC)', value: ({ span }) => `${span.beganEarlier ? 'before ' : ''}${formatTime(span.start).slice(11)}` },
     { header: 'Sidecar', value: ({ span }) => identityElement(span.claim.identity) },
     { header: 'Process', value: (row) => claimOf(row) && processText(row.span.claim) },
     { header: 'Claim', value: (row) => (row.span.kind !== 'tries' && areIdsShown() ? el('code', {}, claimOf(row)?.claim_id) : '') },
@@ -99,13 +102,14 @@ export function createDetails(parent) {
   return (selected, others, now) => {
     const [own, role] = isStandby(selected) ? ['Standby', 'Leader'] : isBlocked(selected) ? ['Waiter', 'Blocked by'] : ['Holder', 'Kept waiting'];
     const blocker = isBlocked(selected) ? findBlocker(selected, others, now) : undefined;
-    setText(blame, blocker && !isStandby(selected) ? describeBlocker(blocker, durationOf(selected, now)) : '');
+    // Shares of a wait need its whole length.
+    setText(blame, blocker && !isStandby(selected) && !selected.beganEarlier ? describeBlocker(blocker, durationOf(selected, now)) : '');
     const ordered = blocker ? [blocker, ...others.filter(({ span }) => span !== blocker.span)] : others;
     const shown = ordered.slice(0, COUNTERPARTS_MAX).map((other) => ({ ...other, role: isStandby(other.span) ? 'Standby' : role }));
     table.update([{ role: own, span: selected, ms: durationOf(selected, now) }, ...shown]);
     const alone = isBlocked(selected)
       ? 'The loaded records have no holder for this time. A lock-delay, or another lock of the claim, may have blocked it.'
-      : 'Nobody waited.';
+      : 'No wait is recorded for this time.';
     const more = others.length - shown.length;
     remark.textContent = others.length === 0 ? alone : more > 0 ? `And ${pluralize(more, 'other')}.` : '';
   };

@@ -1,6 +1,7 @@
 // Loads the history of a prefix from all clusters, and then only what is new.
 
 import { get, getCached } from '../api.js';
+import { claimKey } from '../claim-names.js';
 
 /**
  * @typedef {import('../claim-names.js').Claim} Claim
@@ -10,7 +11,9 @@ import { get, getCached } from '../api.js';
  *   delegated?: boolean, unlisted_grants?: number, refused_tries?: number,
  * }} HistoryItem
  * @typedef {{name: string, holders: (Claim & {delegated?: boolean})[], holder_count: number, queue: Claim[], queue_length: number}} LockState
- * @typedef {{source: string, after: number, items: Map<string | number, HistoryItem>}} Log
+ * @typedef {{items: HistoryItem[], next_cursor?: string, dropped_up_to?: number, missing_clusters?: string[]}} Page
+ * @typedef {{source: string, after: number, readAt: number, items: Map<string | number, HistoryItem>}} Log `readAt` is when
+ *   the feed last caught up with it
  */
 
 /** Of each log. Older records are dropped. */
@@ -26,6 +29,12 @@ export class HistoryFeed {
   #listedAt = -Infinity;
   /** @type {string[]} */
   #otherClusters = [];
+  /**
+   * When each claim in `locks` first appeared there in its present state.
+   * @type {Map<string, number>}
+   */
+  #firstListed = new Map();
+  #isCaughtUp = false;
   /**
    * The locks in use, for claims that are older than the loaded records.
    * @type {LockState[]}
@@ -56,6 +65,8 @@ export class HistoryFeed {
   constructor(prefix, since) {
     this.prefix = prefix;
     this.since = since;
+    /** The feed has all records from this time on. Of older claims, it may have only the end, or nothing. */
+    this.completeFrom = since;
   }
 
   /**
@@ -64,6 +75,16 @@ export class HistoryFeed {
    */
   items(source) {
     return [...this.#logs.values()].filter((log) => log.source === source).map((log) => [...log.items.values()]);
+  }
+
+  /**
+   * A time at which a claim in `locks` that has no record already held its lock, or waited for it.
+   * @param {Claim} claim
+   * @param {boolean} holds
+   */
+  knownSince(claim, holds) {
+    const listed = this.#firstListed.get(listingKey(claim, holds)) ?? this.#listedAt;
+    return this.#isCaughtUp ? Math.min(listed, this.completeFrom) : listed;
   }
 
   close() {
@@ -79,11 +100,13 @@ export class HistoryFeed {
     this.isBehind = false;
     this.lagsAt = Infinity;
     await this.#loadLocks(now);
+    let hasFailed = false;
     const loadCluster = async (/** @type {string} */ cluster) => {
       try {
         for (const source of ['table', 'attempts']) await this.#loadLog(cluster, source, now);
         return [];
       } catch (error) {
+        hasFailed = true;
         return [`${cluster && `Cluster ${cluster}: `}${error instanceof Error ? error.message : error}.`];
       }
     };
@@ -91,6 +114,7 @@ export class HistoryFeed {
     const others = await Promise.all(this.#otherClusters.map(async (name) => (
       isSidecar ? loadCluster(name) : [`Not shown: the locks of cluster ${name}.`])));
     this.problems = [own, ...others].flat();
+    this.#isCaughtUp = !hasFailed && !this.isBehind;
     this.isLoading = false;
     this.isLoaded = true;
   }
@@ -104,6 +128,9 @@ export class HistoryFeed {
     const list = await getCached(path, this.#aborter.signal).catch(() => undefined);
     if (!list) return;
     this.locks = list.items;
+    const keys = this.locks.flatMap(({ holders, queue }) => (
+      [...holders.map((claim) => listingKey(claim, true)), ...queue.map((claim) => listingKey(claim, false))]));
+    this.#firstListed = new Map(keys.map((key) => [key, this.#firstListed.get(key) ?? now]));
     if (!list.next_cursor && !list.missing_clusters) this.census = { locks: list.items, before: now - CENSUS_INTERVAL_MS };
   }
 
@@ -115,25 +142,60 @@ export class HistoryFeed {
   async #loadLog(cluster, source, now) {
     const key = `${source} ${cluster}`;
     // No record has the revision 1, and a read from 0 would take delegations back.
-    const log = this.#logs.get(key) ?? { source, after: 1, items: new Map() };
+    const log = this.#logs.get(key) ?? { source, after: 1, readAt: -Infinity, items: new Map() };
     this.#logs.set(key, log);
     const query = `source=${source}&limit=1000&prefix=${encodeURIComponent(this.prefix)}`
-      + `&since_ms=${Math.max(1, Math.round(now - this.since))}${cluster && `&cluster=${encodeURIComponent(cluster)}`}`;
+      + `&since_ms=${Math.max(1, Math.round(now - this.since))}${clusterParameter(cluster)}`;
     for (let pages = 1; pages <= PAGES_MAX; pages += 1) {
-      /** @type {{items: HistoryItem[], next_cursor?: string, missing_clusters?: string[]}} */
+      /** @type {Page} */
       const page = await get(`/v1/history?${query}&after_revision=${log.after}`, this.#aborter.signal);
       if (cluster === '') this.#otherClusters = page.missing_clusters ?? [];
+      if (page.dropped_up_to) await this.#noteGap(log, cluster, page.dropped_up_to, now);
       // A series of tries is reported again as it grows.
       for (const item of page.items) log.items.set(source === 'attempts' && item.refused_tries ? item.claim_id : item.revision, item);
       log.after = Number(page.next_cursor ?? page.items.at(-1)?.revision ?? log.after);
       if (log.items.size > RECORDS_MAX) {
         log.items = new Map([...log.items].slice(-RECORDS_MAX * 0.8));
         this.isTruncated = true;
+        this.completeFrom = Math.max(this.completeFrom, timeOf(log.items.values().next().value) || now);
       }
-      if (page.next_cursor === undefined) return;
+      if (page.next_cursor === undefined) {
+        log.readAt = now;
+        return;
+      }
     }
     this.isBehind = true;
-    const newest = source === 'table' ? Date.parse([...log.items.values()].at(-1)?.time ?? '') : NaN;
+    const newest = source === 'table' ? timeOf([...log.items.values()].at(-1)) : NaN;
     if (newest < this.lagsAt) this.lagsAt = newest;
   }
+
+  /**
+   * Finds the time of a gap from the record after it. That record is of any lock, because the prefix may have none for hours.
+   * @param {Log} log
+   * @param {string} cluster
+   * @param {number} revision of the newest dropped record
+   * @param {number} now
+   */
+  async #noteGap(log, cluster, revision, now) {
+    /** @type {Page} */
+    const { items } = await get(`/v1/history?limit=1&after_revision=${revision}${clusterParameter(cluster)}`, this.#aborter.signal);
+    const time = timeOf(items[0]) || now;
+    // The cursor stays at the prefix's last record, so the server also reports drops of what the feed has already searched.
+    if (time > log.readAt) this.completeFrom = Math.max(this.completeFrom, time);
+  }
 }
+
+/**
+ * NaN if it is unknown.
+ * @param {HistoryItem | undefined} item
+ */
+export const timeOf = (item) => Date.parse(item?.time ?? '');
+
+/** @param {string} cluster empty for the server's own */
+const clusterParameter = (cluster) => cluster && `&cluster=${encodeURIComponent(cluster)}`;
+
+/**
+ * @param {Claim} claim
+ * @param {boolean} holds
+ */
+const listingKey = (claim, holds) => `${holds} ${claimKey(claim)}`;

@@ -10,10 +10,11 @@ import { isBlocked, isStandby, markOf } from './spans.js';
  * @typedef {{key: string, name: string, identity: string, process?: string, thread?: string}} Party
  * @typedef {{caused: number, refused: number}} Blame milliseconds that others waited, and their refused tries
  * @typedef {Party & Blame & {spans: Span[]}} Lane
- * @typedef {{lock: string, lanes: Lane[], waited: number, refused: number, marks: number, hasStandbys: boolean,
- *   blame: Map<Span, Blame>}} LockGroup
- * @typedef {Blame & {key: string, name: string, spans: Span[], locks: string[], sidecars: number}} Rank a service, and the
- *   holds with which it made others wait
+ * @typedef {{lock: string, lanes: Lane[], waited: number, waitingNow: number, refused: number, marks: number, hasWaits: boolean,
+ *   hasStandbys: boolean, isDelegated: boolean, isLowerBound: boolean, blame: Map<Span, Blame>}} LockGroup `waitingNow` is
+ *   only for a delegated lock. With `isLowerBound`, the start of a span is unknown, so there may have been more waiting.
+ * @typedef {Blame & {key: string, name: string, spans: Span[], locks: string[], sidecars: number, isLowerBound: boolean}} Rank
+ *   a service, and the holds with which it made others wait
  * @typedef {{span: Span, ms: number, service: string, serviceMs: number, holds: number}} Blocker a hold and its part of a
  *   wait, and the part that all holds of its service took
  */
@@ -36,32 +37,48 @@ export const overlap = ({ start, end }, { from, to }) => Math.min(end, to) - Mat
  * @param {Span[]} spans sorted by their start
  * @param {Range} range
  * @param {Span} [selected] its lock gets a group in any case
- * @returns {{groups: LockGroup[], total: number}}
+ * @param {Map<string, number>} [waiters] the number of claims that wait now, by lock
+ * @returns {{groups: LockGroup[], total: number, hasDelegations: boolean}}
  */
-export function groupByLock(spans, range, selected) {
+export function groupByLock(spans, range, selected, waiters = new Map()) {
   const inRange = spans.filter((span) => overlap(span, range) >= 0);
   const [locks, grouped] = [new Set(), new Set()];
   for (const span of inRange) {
     locks.add(span.lock);
-    if (locks.size <= QUIET_LOCKS_MAX || span === selected || isBlocked(span) || markOf(span)) grouped.add(span.lock);
+    if (locks.size <= QUIET_LOCKS_MAX || span === selected || isBlocked(span) || markOf(span) || waiters.get(span.lock)) grouped.add(span.lock);
   }
   const byLock = Map.groupBy(inRange.filter(({ lock }) => grouped.has(lock)), ({ lock }) => lock);
   const groups = [...byLock].map(([lock, all]) => {
     const contending = all.filter((span) => !isStandby(span));
     const blame = blameHolders(contending, range);
+    const delegations = all.filter(isDelegation);
     return {
       lock,
       blame,
       lanes: lanesOf(all, blame),
       waited: sum(contending.filter(isBlocked).map((span) => overlap(span, range))),
+      waitingNow: delegations.some(({ end }) => end === Infinity) ? waiters.get(lock) ?? 0 : 0,
       refused: sum(contending.map(refusedTries)),
       marks: contending.filter(markOf).length,
+      hasWaits: contending.some(isBlocked),
       hasStandbys: contending.length < all.length,
+      isDelegated: delegations.length > 0,
+      isLowerBound: contending.some(({ beganEarlier, start }) => beganEarlier && start > range.from),
     };
   });
-  groups.sort((a, b) => b.waited - a.waited || b.refused - a.refused || b.marks - a.marks || a.lock.localeCompare(b.lock));
-  return { groups, total: locks.size };
+  groups.sort((a, b) => b.waited - a.waited || b.waitingNow - a.waitingNow || b.refused - a.refused || b.marks - a.marks
+    || Number(isQuiet(a)) - Number(isQuiet(b)) || a.lock.localeCompare(b.lock));
+  return { groups, total: locks.size, hasDelegations: inRange.some(isDelegation) };
 }
+
+/** @param {Span} span */
+const isDelegation = ({ kind }) => kind === 'counted';
+
+/** @param {LockGroup} group */
+export const isContended = ({ hasWaits, waitingNow }) => hasWaits || waitingNow > 0;
+
+/** @param {LockGroup} group */
+export const isQuiet = (group) => !isContended(group) && !group.hasStandbys && group.marks === 0;
 
 /**
  * The services that made others wait, the worst first.
@@ -71,12 +88,14 @@ export function groupByLock(spans, range, selected) {
 export function rankServices(groups) {
   const holds = groups.flatMap(({ blame }) => [...blame]).filter(([, { caused, refused }]) => caused > 0 || refused > 0)
     .map(([span, blame]) => ({ span, ...blame, ...serviceOf(span) })).sort(byBlame);
+  const uncertain = new Set(groups.filter(({ isLowerBound }) => isLowerBound).map(({ lock }) => lock));
   const ranks = [...Map.groupBy(holds, ({ key }) => key)].map(([key, own]) => ({
     key,
     name: own[0].name,
     spans: own.map(({ span }) => span),
     locks: [...new Set(own.map(({ span }) => span.lock))],
     sidecars: new Set(own.map(({ span }) => span.claim.identity)).size,
+    isLowerBound: own.some(({ span }) => uncertain.has(span.lock)),
     caused: sum(own.map(({ caused }) => caused)),
     refused: sum(own.map(({ refused }) => refused)),
   }));

@@ -1,7 +1,8 @@
 // The services that made others wait longest.
 
 import { el, setText, updateChildren } from '../dom.js';
-import { formatDuration, formatInteger, pluralize, shorten, triesText } from '../format.js';
+import { formatInteger, pluralize, shorten, triesText } from '../format.js';
+import { durationText } from './coverage.js';
 
 /** @typedef {import('./lanes.js').Rank} Rank */
 
@@ -20,7 +21,7 @@ export function drawRanking(list, ranks) {
     const { caused } = rank;
     const [, time, share, remark] = /** @type {HTMLElement[]} */ ([...item.children[0].children]);
     time.setAttribute('value', String(Math.round(caused)));
-    setText(time, caused >= 1 ? formatDuration(Math.round(caused)) : '');
+    setText(time, caused >= 1 ? durationText(Math.round(caused), rank.isLowerBound) : '');
     share.style.width = `${(100 * caused) / Math.max(ranks[0].caused, 1)}%`;
     setText(remark, remarkOn(rank));
   };

@@ -1,6 +1,7 @@
 // Turns history records into spans: the times for which a claim waited for a lock, or held it.
 
-import { isCandidate } from '../claim-names.js';
+import { claimKey, isCandidate } from '../claim-names.js';
+import { timeOf } from './feed.js';
 
 /**
  * @typedef {import('./feed.js').HistoryItem} HistoryItem
@@ -10,7 +11,8 @@ import { isCandidate } from '../claim-names.js';
  * @property {'wait' | 'tries' | 'hold' | 'counted'} kind `counted`: a sidecar made grants that history does not list
  * @property {string} lock
  * @property {Claim} claim
- * @property {number} start Unix time in milliseconds; -Infinity if it is before the loaded records
+ * @property {number} start Unix time in milliseconds
+ * @property {boolean} [beganEarlier] the true start is unknown, and `start` is the earliest time at which the span certainly existed
  * @property {number} end Infinity while it goes on
  * @property {number} [duration] as the app was told it, which counts rather than `end - start`
  * @property {number} [count] of tries, or of unlisted grants
@@ -26,6 +28,9 @@ import { isCandidate } from '../claim-names.js';
  * @property {HistoryItem} [ended]
  * @property {number} [listedFrom] when the first grant was made that the sidecar has reported with the end
  */
+
+/** Without a `queued` record, a shorter `waited_ms` may be only the time that the request took. */
+const CERTAIN_WAIT_MS = 1_000;
 
 /** @type {Record<string, string | undefined>} */
 const MARK_OF_CAUSE = {
@@ -48,14 +53,8 @@ export const isStandby = (span) => isBlocked(span) && isCandidate(span.claim);
 /** @param {Span} span */
 export const markOf = ({ kind, cause }) => cause && (MARK_OF_CAUSE[cause] ?? (kind === 'wait' ? 'timeout' : undefined));
 
-/** @param {Claim} claim */
-export const claimKey = ({ identity, claim_id: id }) => `${id} ${identity}`;
-
 /** @param {Span} span */
 export const spanId = ({ kind, claim, lock }) => `${kind} ${claimKey(claim)} ${lock}`;
-
-/** @param {HistoryItem} item */
-const timeOf = ({ time }) => Date.parse(time ?? '');
 
 /**
  * `undated` is the number of spans that are left out because history has no time for them.
@@ -70,14 +69,18 @@ export function buildSpans(feed) {
   const isReported = (/** @type {Life} */ { last, ended }) => (
     ended?.event === 'left' && (ended.refused_tries ? attempts.length > 0 : attempted.has(claimKey(last))));
   const all = [...lives.filter((life) => !isReported(life)), ...attempts.map((last) => ({ last, places: 0, ended: last }))]
-    .flatMap((life) => [waitOf(life), holdOf(life, holders.has(claimKey(life.last)))]
+    .flatMap((life) => [waitOf(life, feed.completeFrom), holdOf(life, holders.has(claimKey(life.last)))]
       .flatMap((part) => (part ? life.last.locks.map(({ name }) => ({ lock: name, claim: life.last, ...part })) : [])));
   const hasLostEnd = lostEnds(feed.census);
   const dated = all.filter((span) => !Number.isNaN(span.start) && !Number.isNaN(span.end) && !hasLostEnd(span));
-  // The clocks of two leaders can differ.
-  for (const span of dated) span.start = Math.min(span.start, span.end);
+  for (const span of dated) {
+    if (span.start === -Infinity) Object.assign(span, { start: feed.completeFrom, beganEarlier: true });
+    // Also because the clocks of two leaders can differ.
+    span.start = Math.min(span.start, span.end);
+  }
   const recorded = new Set(lives.map(({ last }) => claimKey(last)));
-  const older = feed.locks.flatMap(liveSpans).filter((span) => !recorded.has(claimKey(span.claim)) && !hasLostEnd(span));
+  const older = feed.locks.flatMap(liveSpans).filter((span) => !recorded.has(claimKey(span.claim)) && !hasLostEnd(span))
+    .map((span) => ({ ...span, start: feed.knownSince(span.claim, !isBlocked(span)), beganEarlier: true }));
   return { spans: [...older, ...dated].sort((a, b) => a.start - b.start || 0), undated: all.length - dated.length };
 }
 
@@ -126,16 +129,17 @@ function groupByClaim(items) {
 
 /**
  * @param {Life} life
+ * @param {number} completeFrom the records of an earlier time may be missing
  * @returns {Omit<Span, 'lock' | 'claim'> | undefined}
  */
-function waitOf({ queued, granted, ended }) {
+function waitOf({ queued, granted, ended }, completeFrom) {
   if (ended?.event === 'deadlocked') return { kind: 'wait', start: timeOf(ended), end: timeOf(ended), cause: 'deadlock' };
   const left = ended?.event === 'left' ? ended : undefined;
-  // The `waited_ms` of a claim that was never in a queue is only the time that its request took.
-  if (!queued && !left && !granted?.waited_ms) return undefined;
-  const last = granted ?? ended;
-  const end = last ? timeOf(last) : Infinity;
+  const last = granted ?? left;
+  const end = last ? timeOf(last) : ended ? timeOf(ended) - (ended.held_ms ?? NaN) : Infinity;
   const duration = ended?.waited_ms || granted?.waited_ms;
+  const hasLostStart = duration !== undefined && duration >= CERTAIN_WAIT_MS && (!granted || end - duration <= completeFrom);
+  if (!queued && !left && !granted?.waited_ms && !hasLostStart) return undefined;
   if (left?.refused_tries) return { kind: 'tries', start: end - (duration ?? 0), end, count: left.refused_tries };
   const queuedAt = queued?.time ? timeOf(queued) - (queued.waited_ms ?? 0) : -Infinity;
   return { kind: 'wait', start: duration ? end - duration : queuedAt, end, duration, cause: left?.cause };

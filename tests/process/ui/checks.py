@@ -141,7 +141,7 @@ def contention_equals_api(env):
 
     # While claims wait, the total and the longest wait grow with each read.
     def without_growing_values(rows):
-        return [[*row[:3], "grows", row[4], "grows", *row[6:]] if row[1] else row for row in rows]
+        return [[*row[:3], "grows", row[4], "grows", *row[6:10]] if row[1] else row[:10] for row in rows]
 
     for server, ui in open_both_pages(env, "#view=locks"):
         def shown_locks():
@@ -167,7 +167,7 @@ def contention_equals_api(env):
 @check
 def wait_graph_equals_api(env):
     def key(claim):
-        return f"claim {claim['identity']} {claim['claim_id']}"
+        return f"owner {claim['identity']} {claim['owner']}"
 
     for server, ui in open_both_pages(env):
         def api_edges():
@@ -571,18 +571,40 @@ def lost_quorum_is_shown(env):
         mode = env.sidecar_1.read("/v1/mode")
         return f"mode: {mode['mode']}" + (f" ({mode['reason']})" if "reason" in mode else "")
 
+    def assert_outage_is_shown(page, title):
+        wait_until_equal(True, lambda: page.page.locator("#outage").is_visible() and page.text("#outage").startswith(title))
+        assert "Holders may work until their safe deadline" in page.text("#outage"), page.text("#outage")
+        assert page.page.locator("#connection").get_attribute("data-level") != "good"
+        wait_until_equal(True, lambda: "No quorum has confirmed" in page.text("#timeline-gaps"))
+
     other_nodes = env.cluster.others(env.follower)
-    with open_page(env.browser, env.sidecar_1, server_stops=True) as ui:
+    hold(env.sidecar_1, "holder-during-the-outage", "outage", durable=True)
+    with (open_page(env.browser, env.sidecar_1, "#prefix=outage", server_stops=True) as ui,
+          open_page(env.browser, env.follower, server_stops=True) as node_ui):
+        ui.page.locator(".track .bar.hold").wait_for()
+        assert not ui.page.locator("#outage").is_visible()
         try:
             for node in other_nodes:
                 node.signal(signal.SIGSTOP)
             wait_for("read-only mode", lambda: state().startswith("mode: read-only"))
             wait_until_equal(state, lambda: ui.text("#server-state"))
+            assert_outage_is_shown(ui, "This sidecar is read-only")
+            assert_outage_is_shown(node_ui, "This node knows no leader")
+            wait_until_equal(True, lambda: ui.page.evaluate(ENDS_BEFORE_THE_GAP))
         finally:
             for node in other_nodes:
                 node.signal(signal.SIGCONT)
         wait_for("a quorum", lambda: state() == "mode: normal")
         wait_until_equal("mode: normal", lambda: ui.text("#server-state"))
+        for page in (ui, node_ui):
+            wait_until_equal(False, page.page.locator("#outage").is_visible)
+    release(env.sidecar_1, "holder-during-the-outage")
+
+
+ENDS_BEFORE_THE_GAP = """() => {
+  const [bar, gap] = ['.bar.hold', '.gap'].map((shape) => [...document.querySelectorAll(`.track ${shape}`)].at(-1)?.getBBox());
+  return gap?.width > 20 && bar?.x + bar?.width < gap.x + gap.width / 2;
+}"""
 
 
 @disruptive_check

@@ -1,12 +1,14 @@
 """The page stays legible with long names, crowded events, narrow windows and any characters."""
 
+import contextlib
 import itertools
 import re
 import urllib.parse
 
 from browser import VIEWS, open_page, wait_until_equal
 from checks import check, open_both_pages
-from timeline_checks import ALL, lanes
+from coverage_checks import lone_sidecar, show_made_up_history
+from timeline_checks import ALL, click_bar, lanes, ranking, show_quiet_locks
 from workload import claim, deadlock_of_transfer, hold, release, wait
 
 READ_LABELS = """
@@ -29,6 +31,83 @@ READ_SHOWN_TEXT = """
 () => [document.documentElement.textContent, ...[...document.querySelectorAll('*')].flatMap(
   (node) => [node.getAttribute('title'), node.ariaLabel, node.value])].join(' ')
 """
+
+
+def overlap(one, other):
+    return one["left"] < other["right"] and other["left"] < one["right"] and one["top"] < other["bottom"] and other["top"] < one["bottom"]
+
+
+def boxes(ui, selector):
+    return ui.page.eval_on_selector_all(selector, "(all) => all.map((node) => node.getBoundingClientRect().toJSON())")
+
+
+def tooltip_at_the_end(ui):
+    track = ui.page.locator(".track").first
+    track.hover(position={"x": track.bounding_box()["width"] - 3, "y": 17})
+    return ui.page.locator("#timeline-lanes").get_attribute("title")
+
+
+@contextlib.contextmanager
+def chain_of_waits(env, name):
+    """Two claims of `checkout` wait for `shipping`, whose owner waits for `restock`."""
+    with lone_sidecar(env, name) as sidecar:
+        hold(sidecar, "c", "stock/1", owner="job-c", app={"service": "restock"}, wait_ms=30_000)
+        hold(sidecar, "b-1", "orders/1", owner="job-b", app={"service": "shipping"})
+        wait(sidecar, "b-2", "stock/1", owner="job-b", app={"service": "shipping"})
+        for claim_id in ("a-1", "a-2"):
+            wait(sidecar, claim_id, "orders/1", app={"service": "checkout"})
+        yield sidecar
+
+
+@check
+def wait_graph_leads_through_a_chain(env):
+    with chain_of_waits(env, "chain") as sidecar, open_page(env.browser, sidecar) as ui:
+        a_1, a_2, b, c = (f"owner {sidecar.name} {owner}" for owner in ("a-1", "a-2", "job-b", "job-c"))
+        path = [(a_1, "lock orders/1"), (a_2, "lock orders/1"), ("lock orders/1", b), (b, "lock stock/1"), ("lock stock/1", c)]
+        wait_until_equal(sorted(path), lambda: [edge[:2] for edge in ui.graph_edges("#wait-graph-svg") if edge[2] != "behind"])
+        assert "restock" in ui.page.locator(f"[data-node='{c}']").text_content()
+
+
+@check
+def phone_shows_the_ranking_first_and_the_whole_graph(env):
+    with chain_of_waits(env, "phone") as sidecar, open_page(env.browser, sidecar) as ui:
+        ui.page.set_viewport_size({"width": 390, "height": 844})
+        wait_until_equal(2, lambda: len(ranking(ui)))
+        [ranks], [controls] = boxes(ui, "#timeline-ranking"), boxes(ui, "#timeline .panel-header")
+        assert ranks["bottom"] <= controls["top"] < 844 / 2, (ranks, controls)
+        area = ui.page.locator("#wait-graph .scroll:has(svg)")
+        wait_until_equal(6, ui.page.locator("#wait-graph .node").count)
+        wait_until_equal([0, 0], lambda: area.evaluate("(area) => [area.scrollWidth - area.clientWidth, area.scrollHeight - area.clientHeight]"))
+
+
+@check
+def labels_do_not_overprint_in_a_convoy(env):
+    waits = [(60 - number, "convoy", "checkout", "left", {"claim_id": f"c-{number}", "waited_ms": 20_000}) for number in range(30)]
+    with open_page(env.browser, env.sidecar_1) as ui:
+        show_made_up_history(ui, "convoy", [*waits, (30, "convoy", "billing", "ended", {"cause": "released", "held_ms": 50_000})])
+        wait_until_equal(True, lambda: "50.0 s" in ui.page.locator(".track text").all_text_contents())
+        labels = boxes(ui, ".track text")
+        assert not any(overlap(*pair) for pair in itertools.combinations(labels, 2)), labels
+
+
+@check
+def quiet_locks_fold_into_one_line_if_anybody_waited(env):
+    def holds(prefix):
+        return [(30, f"{prefix}/{number}", "mail", "ended", {"claim_id": f"c-{number}", "held_ms": 5_000}) for number in range(10, 30)]
+
+    with open_page(env.browser, env.sidecar_1) as ui:
+        show_made_up_history(ui, "calm", holds("calm"))
+        wait_until_equal([f"calm/{number}" for number in range(10, 22)], lambda: list(lanes(ui)))
+        assert not ui.page.locator("#timeline-quiet").is_visible()
+        show_made_up_history(ui, "folded", [*holds("folded"), (31, "folded/29", "checkout", "left", {"waited_ms": 2_000})])
+        wait_until_equal(["folded/29"], lambda: list(lanes(ui)))
+        assert ui.text("#timeline-quiet") == "19 locks without a recorded wait"
+        show_quiet_locks(ui)
+        assert len(lanes(ui)) == 12 and "8 quieter locks" in ui.text("#timeline-remarks")
+        # A selected lock stays, as it must for a shared link.
+        click_bar(ui, "folded/10", "mail", "hold")
+        ui.page.locator("#timeline-quiet").click()
+        assert list(lanes(ui)) == ["folded/29", "folded/10"], lanes(ui)
 
 
 @check
@@ -74,9 +153,6 @@ def lane_labels_show_what_differs(env):
 
 @check
 def marks_cover_neither_bars_nor_each_other(env):
-    def overlap(one, other):
-        return one["left"] < other["right"] and other["left"] < one["right"] and one["top"] < other["bottom"] and other["top"] < one["bottom"]
-
     hold(env.sidecar_1, "crowded", "crowded", owner="slow")
     for number in range(30):
         claim(env.sidecar_2, f"impatient-{number}", (409, 503), lock="crowded", owner="impatient", wait_ms=10)
@@ -167,9 +243,8 @@ def control_and_direction_characters_stay_inert(env):
         ui.page.go_back()
         ui.page.locator("#lock-holders tbody tr").wait_for()
         ui.page.locator("#timeline-lanes").press("ArrowRight")
-        track = ui.page.locator(".track").first
-        track.hover(position={"x": track.bounding_box()["width"] - 3, "y": 17})
-        assert shown in ui.page.locator("#timeline-lanes").get_attribute("title")
+        # The bar reaches the end of the range only after the next load.
+        wait_until_equal(True, lambda: shown in tooltip_at_the_end(ui))
         parts = ("timeline-groups", "timeline-ranking", "timeline-details", "lock-summary", "lock-history", "held-table", "consents",
                  "deadlocks", "contention-table", "wait-graph-svg", "lock-order-svg", "break-dialog", "consent-dialog", "tab-lock")
         wait_until_equal([], lambda: [part for part in parts if shown not in ui.page.locator(f"#{part}").text_content()])

@@ -87,6 +87,15 @@ def click_bar(ui, lock, name, kind):
     ui.page.mouse.click(*ui.page.evaluate(READ_CENTER, [lock, name, kind]))
 
 
+def show_prefix(ui, prefix):
+    ui.page.locator("#timeline-prefix").fill(prefix)
+    ui.page.keyboard.press("Enter")
+
+
+def show_quiet_locks(ui):
+    ui.page.locator("#timeline-quiet[aria-expanded=false]").click()
+
+
 def url_state(ui):
     return dict(urllib.parse.parse_qsl(ui.fragment().removeprefix("#")))
 
@@ -103,6 +112,7 @@ def timeline_shows_all_kinds_of_claims_in_a_fleet(env):
         with open_page(env.browser, incident.a, ALL, color_scheme=scheme) as ui:
             wait_until_equal(ORDER_LANES, lambda: lanes(ui).get(ORDER))
             wait_until_equal({"restock": ["expiry", "hold", "tries"], "shipping": ["hold"]}, lambda: lanes(ui).get(STOCK))
+            show_quiet_locks(ui)
             wait_until_equal({"checkout": ["hold"], "pod-b": ["counted"]}, lambda: lanes(ui).get(CART))
             assert f"{REFUSED_TRIES} refused tries" in {name: text for name, _, text in ranking(ui)}["shipping"], ranking(ui)
             colors.add(ui.page.evaluate("getComputedStyle(document.querySelector('.bar.hold')).fill"))
@@ -173,11 +183,9 @@ def timeline_zooms_and_filters(env):
     with open_page(env.browser, env.incident().a, ALL) as ui:
         wait_until_equal(True, lambda: STOCK in lanes(ui))
         for prefix, warning in (("orders/*", "no wildcard"), ("orders/ ", "A space")):
-            ui.page.locator("#timeline-prefix").fill(prefix)
-            ui.page.keyboard.press("Enter")
+            show_prefix(ui, prefix)
             wait_until_equal(True, lambda warning=warning: warning in ui.text("#timeline-remarks"))
-        ui.page.locator("#timeline-prefix").fill("orders/")
-        ui.page.keyboard.press("Enter")
+        show_prefix(ui, "orders/")
         wait_until_equal([ORDER], lambda: list(lanes(ui)))
         click_bar(ui, ORDER, "checkout", "wait")
         whole = url_state(ui)

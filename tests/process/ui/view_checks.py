@@ -7,8 +7,9 @@ from browser import PANELS_OF_VIEW, VIEWS, open_page, wait_until_equal
 from checks import check
 from incident import ORDER, RedisLock
 from pykit import lock_path, wait_for
+from pykit.production import NAME_PREFIX
 from team_checks import small_cluster
-from timeline_checks import ALL, click_bar, lanes, ranking, url_state
+from timeline_checks import ALL, click_bar, lanes, ranking, show_quiet_locks, url_state
 from workload import NIGHTLY, SPECIAL_CHARACTERS, claim, hold, release, wait
 
 
@@ -95,11 +96,16 @@ def the_page_shows_a_delegation_and_does_not_take_it_back(env):
         granted = hold(sidecar, uuid.uuid4().hex, "inner", app={"service": "slow"}, wait_ms=30_000)
         return granted["claim_id"] if granted.get("local") else release(sidecar, granted["claim_id"])
 
-    sidecar = env.incident().b
+    def is_delegated():
+        return incident.fleet.first_node.read(f"{lock_path(NAME_PREFIX + 'inner')}?consistency=cached")["holders"][0]["delegated"]
+
+    # Nobody waits, because the sidecar would return the delegation by itself after a long hold with waiters.
+    incident = env.incident()
+    sidecar = incident.b
     with open_page(env.browser, sidecar, ALL) as ui:
         wait_until_equal(True, lambda: ORDER in lanes(ui))
+        show_quiet_locks(ui)
         holder = wait_for("a delegation", hold_under_a_delegation)
-        wait(sidecar, "inner-2", "inner", app={"service": "patient"})
         wait_until_equal({"pod-b": ["counted"], "slow": ["hold"]}, lambda: lanes(ui).get("inner"))
         ui.page.locator("#lock-name").fill("inn")
         ui.show("locks")
@@ -109,9 +115,11 @@ def the_page_shows_a_delegation_and_does_not_take_it_back(env):
         wait_until_equal(True, lambda: "granted by its pod" in ui.text("#lock-holders") and "granted" in ui.text("#lock-history-table"))
         wait_until_equal({"pod-b": ["counted"], "slow": ["hold"]}, lambda: lanes(ui).get("inner"))
         assert "quorum" not in ui.text("#lock"), ui.text("#lock")
+    assert is_delegated()
+    # A linearizable read does take it back.
+    sidecar.read("/v1/locks/inner/why")
+    wait_until_equal(False, is_delegated)
     release(sidecar, holder)
-    assert sidecar.read("/v1/claims/inner-2")["local"]
-    release(sidecar, "inner-2")
 
 
 @check

@@ -103,8 +103,9 @@ pub const CLIENT_RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that a waiting client has to repeat its request after its stream broke. The waiter of an app that has died behind a
 /// proxy can block its lock for as long.
 pub const CLIENT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after which a waiting claim of a client package gives its connection back. A direct response costs the client less than an event.
-pub const CLIENT_CONNECTED_WAIT: Duration = Duration::from_millis(100);
+/// Time after which a waiting claim of a client package gives its connection back. A direct response costs less than a 202 and an
+/// event. With 100 ms, every wait in a busy queue paid for both and for a timer, which cost up to a tenth of the holds.
+pub const CLIENT_CONNECTED_WAIT: Duration = Duration::from_secs(1);
 /// Waiting claims of one client that keep their connections for that time. At most half of its `claim-connections` do.
 pub const CLIENT_CONNECTED_WAITS_MAX: usize = 128;
 /// Permits and limit of a semaphore.

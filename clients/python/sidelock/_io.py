@@ -80,9 +80,12 @@ class _Asyncio:
 
     async def receive(self, source: socket.socket, timeout: float | None) -> bytes:
         _set_timeout(source, 0)
+        await asyncio.sleep(0)  # else a loop of locks whose answers are there at once would starve other tasks
+        try:
+            return source.recv(READ_BYTES)  # saves a timer
+        except BlockingIOError:
+            pass
         async with asyncio.timeout(timeout):
-            # Else a loop of locks whose answers are there at once would starve other tasks.
-            await asyncio.sleep(0)
             return await asyncio.get_running_loop().sock_recv(source, READ_BYTES)
 
     async def sleep(self, seconds: float) -> None:

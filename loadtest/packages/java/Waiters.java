@@ -8,6 +8,8 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.IntFunction;
@@ -17,9 +19,10 @@ import java.util.stream.LongStream;
 
 /** Many calls that wait, each a future. Uses only the public API of 0.6.0. The runner is {@code loadtest/packages/waiters}. */
 final class Waiters {
-    private static final String USAGE = "usage: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS LOCK";
+    private static final String USAGE = "usage: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS HOLD_MS";
     private static final Duration LONG_WAIT = Duration.ofMinutes(10);
     private static final Client CLIENT = new Client();
+    private static final ScheduledExecutorService TIMER = Executors.newSingleThreadScheduledExecutor();
 
     private static CompletableFuture<Lock> takeAndRelease(Request request) {
         return CLIENT.withLockAsync(request, CompletableFuture::completedFuture);
@@ -81,23 +84,27 @@ final class Waiters {
         return times.build();
     }
 
-    private static void holds(int workers, double seconds, String name) throws InterruptedException {
+    private static void holds(int workers, double seconds, long holdMs) throws InterruptedException {
         var holds = new AtomicLong();
-        for (int number = 0; number < workers; number++) holdInLoop(Request.of(name).waitFor(Duration.ofSeconds(60)), holds);
+        for (int number = 0; number < workers; number++) holdInLoop(Request.of("holds").waitFor(Duration.ofSeconds(60)), holdMs, holds);
         TimeUnit.NANOSECONDS.sleep((long) (seconds / 2 * 1e9)); // warms up
         long before = holds.get(), began = System.nanoTime();
         TimeUnit.NANOSECONDS.sleep((long) (seconds * 1e9));
         System.out.println((holds.get() - before) * 1e9 / (System.nanoTime() - began));
+        System.exit(0);
     }
 
-    private static void holdInLoop(Request request, AtomicLong holds) {
-        takeAndRelease(request).whenComplete((lock, error) -> {
+    private static void holdInLoop(Request request, long holdMs, AtomicLong holds) {
+        var held = holdMs == 0
+                ? takeAndRelease(request)
+                : CLIENT.withLockAsync(request, lock -> CompletableFuture.supplyAsync(() -> lock, end -> TIMER.schedule(end, holdMs, TimeUnit.MILLISECONDS)));
+        held.whenComplete((lock, error) -> {
             if (error != null) {
                 error.printStackTrace();
                 System.exit(1);
             }
             holds.incrementAndGet();
-            holdInLoop(request, holds);
+            holdInLoop(request, holdMs, holds);
         });
     }
 
@@ -105,7 +112,7 @@ final class Waiters {
         switch (arguments.length == 0 ? "" : arguments[0] + " " + (arguments.length - 1)) {
             case "crowd 2" -> crowd(Integer.parseInt(arguments[1]), arguments[2]);
             case "rest 2" -> rest(Integer.parseInt(arguments[1]), Double.parseDouble(arguments[2]));
-            case "holds 3" -> holds(Integer.parseInt(arguments[1]), Double.parseDouble(arguments[2]), arguments[3]);
+            case "holds 3" -> holds(Integer.parseInt(arguments[1]), Double.parseDouble(arguments[2]), Long.parseLong(arguments[3]));
             default -> throw new IllegalArgumentException(USAGE);
         }
     }

@@ -68,13 +68,15 @@ def rest(waiters: str, seconds: str) -> None:
     print(statistics.median(acquire_times(float(seconds))) * 1e6)
 
 
-def holds(workers: str, seconds: str, name: str) -> None:
-    counts = [0] * int(workers)
+def holds(workers: str, seconds: str, hold_ms: str) -> None:
+    counts, hold = [0] * int(workers), int(hold_ms) / 1000
 
     def work(number: int) -> None:
         while True:
-            with client.lock(name, wait=60):
+            with client.lock("holds", wait=60):
                 counts[number] += 1
+                if hold:
+                    time.sleep(hold)
 
     start(int(workers), work)
     time.sleep(float(seconds) / 2)

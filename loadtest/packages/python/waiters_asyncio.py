@@ -60,14 +60,16 @@ async def rest(waiters: str, seconds: str) -> None:
     print(statistics.median(await acquire_times(float(seconds))) * 1e6)
 
 
-async def holds(workers: str, seconds: str, name: str) -> None:
-    count = 0
+async def holds(workers: str, seconds: str, hold_ms: str) -> None:
+    count, hold = 0, int(hold_ms) / 1000
 
     async def work() -> None:
         nonlocal count
         while True:
-            async with client.lock(name, wait=60):
+            async with client.lock("holds", wait=60):
                 count += 1
+                if hold:
+                    await asyncio.sleep(hold)
 
     running.extend(asyncio.create_task(work()) for _ in range(int(workers)))
     await asyncio.sleep(float(seconds) / 2)

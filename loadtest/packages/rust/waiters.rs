@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 const USAGE: &str =
-    "usage: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS LOCK";
+    "usage: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS HOLD_MS";
 const LONG_WAIT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy)]
@@ -86,15 +86,20 @@ async fn rest(client: Client, waiters: usize, time: Duration) -> Outcome<()> {
 }
 
 /// Prints the holds per second.
-async fn holds(client: Client, workers: usize, time: Duration, lock: &str) -> Outcome<()> {
+async fn holds(client: Client, workers: usize, time: Duration, hold: Duration) -> Outcome<()> {
     static HOLDS: AtomicU64 = AtomicU64::new(0);
     let mut tasks = JoinSet::<LockError>::new();
     for _ in 0..workers {
-        let request = Request::new(lock).wait(Duration::from_secs(60));
+        let request = Request::new("holds").wait(Duration::from_secs(60));
         let client = client.clone();
         tasks.spawn(async move {
             loop {
-                let count = |_| async { HOLDS.fetch_add(1, Ordering::Relaxed) };
+                let count = |_| async move {
+                    HOLDS.fetch_add(1, Ordering::Relaxed);
+                    if !hold.is_zero() {
+                        tokio::time::sleep(hold).await;
+                    }
+                };
                 if let Err(error) = client.with_lock(request.clone(), count).await {
                     return error;
                 }
@@ -122,8 +127,9 @@ async fn main() -> Outcome<()> {
         ["crowd", tasks, "block"] => crowd(client, tasks.parse()?, Form::Block).await,
         ["crowd", tasks, "guard"] => crowd(client, tasks.parse()?, Form::Guard).await,
         ["rest", waiters, time] => rest(client, waiters.parse()?, seconds(time)?).await,
-        ["holds", workers, time, lock] => {
-            holds(client, workers.parse()?, seconds(time)?, lock).await
+        ["holds", workers, time, hold_ms] => {
+            let hold = Duration::from_millis(hold_ms.parse()?);
+            holds(client, workers.parse()?, seconds(time)?, hold).await
         }
         _ => Err(USAGE.into()),
     }

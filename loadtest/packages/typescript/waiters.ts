@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// Measures waiting calls: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS LOCK
+// Measures waiting calls: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS HOLD_MS
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, LockError } from "../../../clients/typescript/sidelock.js";
@@ -62,10 +62,14 @@ async function rest(waiters: string, seconds: string): Promise<number> {
 }
 
 /** The holds per second of workers that share one lock. */
-async function holds(workers: string, seconds: string, name: string): Promise<number> {
+async function holds(workers: string, seconds: string, holdMs: string): Promise<number> {
   let count = 0;
+  const hold = (): Promise<void> | undefined => {
+    count += 1;
+    return Number(holdMs) ? sleep(Number(holdMs)) : undefined;
+  };
   const work = async (): Promise<never> => {
-    for (;;) await client.withLock(name, { waitMs: 60_000 }, () => (count += 1));
+    for (;;) await client.withLock("holds", { waitMs: 60_000 }, hold);
   };
   for (let number = 0; number < Number(workers); number += 1) void work();
   await sleep(Number(seconds) * 500);

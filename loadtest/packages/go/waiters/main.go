@@ -2,7 +2,7 @@
 //
 //	waiters crowd TASKS flat|block|guard    a leader whose tasks all wait for a semaphore; prints how they end
 //	waiters rest WAITERS SECONDS            prints the median microseconds of an acquire beside resting waiters
-//	waiters holds WORKERS SECONDS LOCK      prints the holds per second of one contended lock
+//	waiters holds WORKERS SECONDS HOLD_MS   prints the holds per second of one contended lock
 package main
 
 import (
@@ -91,12 +91,16 @@ func medianAcquire(length time.Duration) time.Duration {
 	return times[len(times)/2]
 }
 
-func holds(workers int, length time.Duration, lock string) {
+func holds(workers int, length, hold time.Duration) {
 	var count atomic.Int64
+	work := func(context.Context, *sidelock.Lock) error {
+		time.Sleep(hold)
+		return nil
+	}
 	for range workers {
 		go func() {
 			for {
-				must(0, client.WithLock(ctx, sidelock.Request{Lock: lock, Wait: time.Minute}, noWork))
+				must(0, client.WithLock(ctx, sidelock.Request{Lock: "holds", Wait: time.Minute}, work))
 				count.Add(1)
 			}
 		}()
@@ -123,8 +127,8 @@ func main() {
 	case len(args) == 3 && args[0] == "rest":
 		rest(number(args[1]), seconds(args[2]))
 	case len(args) == 4 && args[0] == "holds":
-		holds(number(args[1]), seconds(args[2]), args[3])
+		holds(number(args[1]), seconds(args[2]), time.Duration(number(args[3]))*time.Millisecond)
 	default:
-		log.Fatal("usage: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS LOCK")
+		log.Fatal("usage: waiters crowd TASKS flat|block|guard | rest WAITERS SECONDS | holds WORKERS SECONDS HOLD_MS")
 	}
 }

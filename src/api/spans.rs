@@ -234,18 +234,8 @@ impl Drop for ClaimSpan {
 }
 
 impl ClaimSpan {
-    /// Starts the span. Its id is derived from the claim id, so that the span `lock.hold` can link to it. Not so for a
-    /// durable claim: the hash would let a reader test guesses of the id.
     pub(super) fn begin(trace: &RequestTrace, id: &ClaimId, request: &ClaimRequest) -> Self {
-        let derived = trace
-            .span
-            .is_recording()
-            .then(|| traces::acquire_span(&trace.trace_id, id.as_str()))
-            .flatten();
-        let span_id = derived
-            .filter(|_| !request.is_durable)
-            .map(|derived| derived.span_id());
-        let span = trace.span.child("lock.acquire", span_id);
+        let span = trace.span.child("lock.acquire", None);
         if let Some(lock) = request.locks.first().filter(|_| span.is_recording()) {
             span.set_attribute(names::LOCK_NAME, lock.name.to_string());
             span.set_attribute(names::LOCK_MODE, lock.mode.as_str());

@@ -8,6 +8,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::duration::{millis, millis_u32};
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimRef, Revision};
+use sidelock_table::state::history_tier::LONG_MS;
 use sidelock_table::state::lock_table::{HistoryEvent, Table};
 use sidelock_table::state::record_details::RecordTime;
 use sidelock_table::views::locks::HistoryView;
@@ -26,8 +27,8 @@ pub struct TableTimes {
     last_revision: Revision,
     waits: WaitTimes,
     /// How long claims held their locks at least. Only for claims whose sidecar did not report it, by the revision of their
-    /// history record.
-    hold_durations: BTreeMap<Revision, Duration>,
+    /// history record. Short and long holds are apart, because history keeps the long ones for longer.
+    hold_durations: [BTreeMap<Revision, Duration>; 2],
 }
 
 impl TableTimes {
@@ -65,9 +66,10 @@ impl TableTimes {
             {
                 let held_before = Duration::from_millis(*held_before_ms);
                 let held = self.since_load.min_age(now, *granted_at) + held_before;
-                self.hold_durations.insert(*revision, held);
-                if self.hold_durations.len() > table.history_limit() as usize {
-                    self.hold_durations.pop_first();
+                self.hold_durations[usize::from(millis(held) >= LONG_MS)].insert(*revision, held);
+                let [short, long] = &mut self.hold_durations;
+                if short.len() + long.len() > table.history_limit() as usize {
+                    std::cmp::max_by_key(short, long, |it| it.len()).pop_first();
                 }
             }
         }
@@ -75,7 +77,7 @@ impl TableTimes {
 
     pub(crate) fn on_reloaded(&mut self, now: Instant, table: &Table) {
         self.since_load = RevisionAges::default();
-        self.hold_durations.clear();
+        self.hold_durations = Default::default();
         self.record_late(table);
         self.on_applied(now, table, &[]);
         self.waits.reload(now, table, &self.applied);
@@ -177,7 +179,10 @@ impl TableTimes {
             waited_ms, held_ms, ..
         } = &mut view.record.event
             && held_ms.is_none()
-            && let Some(held) = self.hold_durations.get(&view.revision)
+            && let Some(held) = self
+                .hold_durations
+                .iter()
+                .find_map(|it| it.get(&view.revision))
         {
             *held_ms = Some(millis(*held));
             if claim.is_durable() {

@@ -33,12 +33,18 @@ impl From<ClaimError> for Problem {
         match error {
             ClaimError::Held(contention) => {
                 let (lock, holder) = (&contention.lock, held_by(&contention));
-                let by = holder.map_or(String::new(), |it| format!(" by {it}"));
+                let cause = match holder {
+                    Some(it) if contention.is_holder_waiting => {
+                        format!("is not available: {it} waits ahead of you")
+                    }
+                    Some(it) => format!("is held by {it}"),
+                    None => "is held".to_owned(),
+                };
                 let advice = contention_advice(
                     &contention,
                     "try again later, or set `wait_ms` to wait for it",
                 );
-                let detail = format!("lock {lock:?} is held{by}; {advice}");
+                let detail = format!("lock {lock:?} {cause}; {advice}");
                 contention_problem(ProblemCode::LockHeld, detail, &contention)
             }
             ClaimError::WaitTimeout { waited, contention } => {
@@ -398,6 +404,9 @@ fn contention_problem(code: ProblemCode, detail: String, contention: &LockConten
     if holder.claim.is_durable() {
         body["durable"] = true.into();
     }
+    if contention.is_holder_waiting {
+        body["waiting"] = true.into();
+    }
     if let Some(left) = contention.lease_left {
         body["expires_in_ms"] = millis(left).into();
     }
@@ -484,6 +493,7 @@ mod tests {
                 blame: None,
                 lease_left: None,
                 is_own_lock: false,
+                is_holder_waiting: false,
             };
             let held = Problem::from(ClaimError::Held(contention.clone()));
             assert_eq!(
@@ -510,6 +520,7 @@ mod tests {
             blame: None,
             lease_left: None,
             is_own_lock: false,
+            is_holder_waiting: false,
         };
         let waited = Duration::from_nanos(502_140_499);
         let problem = Problem::from(ClaimError::WaitTimeout { waited, contention });

@@ -121,11 +121,15 @@ pub struct EndedWait {
     pub trace: TraceContext,
     /// Whether the wait has ended outside the cluster's queue, so that the leader has not counted it.
     pub is_local: bool,
-    /// Whether the span `lock.acquire` has lasted for all of the wait.
-    pub is_in_span: bool,
 }
 
 impl EndedWait {
+    /// The lock at this position among the claim's locks.
+    pub fn lock_at(&self, index: usize) -> &LockName {
+        let other = index.checked_sub(1).and_then(|it| self.other_locks.get(it));
+        other.unwrap_or(&self.lock)
+    }
+
     fn new(
         claim: &Claim,
         lock: &LockRequest,
@@ -144,7 +148,6 @@ impl EndedWait {
             outcome,
             trace: claim.trace.clone(),
             is_local,
-            is_in_span: claim.trace.traceparent.is_some() && !claim.queue,
         }
     }
 }

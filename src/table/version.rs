@@ -122,6 +122,8 @@ pub enum Feature {
     PolicyClasses,
     /// [Turns](crate::delegation::turns), and the field [`crate::command::Policy::groups_waiters`].
     Turns,
+    /// Each class of locks has a ring of history records for each [`crate::state::history_tier::HistoryTier`].
+    HistoryTiers,
 }
 
 impl Feature {
@@ -170,7 +172,7 @@ impl Feature {
             | Self::Candidates
             | Self::Rings => 5,
             Self::PolicyClasses => 6,
-            Self::Turns => 7,
+            Self::Turns | Self::HistoryTiers => 7,
         }
     }
 }

@@ -195,7 +195,7 @@ fn is_party_of(party: &HoldPeriods, hold: &Hold) -> bool {
 }
 
 /// The service, or else the program, the owner that the app has named, or the sidecar.
-fn party_name(claim: &ClaimSummary) -> &str {
+pub fn party_name(claim: &ClaimSummary) -> &str {
     let info = &claim.info;
     let of_app = info
         .app

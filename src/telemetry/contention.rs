@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 use std::time::Duration;
 
-pub use super::contention_window::FinishedWait;
+pub use super::contention_window::{BlamedClaim, FinishedWait};
 use super::contention_window::{ContentionWindow, Interval, LockStats};
 use sidelock_platform::clock::Instant;
+use sidelock_table::duration::millis;
 use sidelock_table::id::LockName;
 use sidelock_table::team::Team;
 use sidelock_table::views::contention::{
@@ -23,6 +25,8 @@ pub struct ContentionTracker {
     windows: [ContentionWindow; 3],
     /// Only locks for which claims wait now.
     waiters: BTreeMap<LockName, CurrentWaiters>,
+    /// Since when the tracker sees all waits. `None` while it does not, as on a follower.
+    complete_since: Option<Instant>,
 }
 
 /// The claims that wait for one lock now.
@@ -71,6 +75,7 @@ impl Default for ContentionTracker {
         Self {
             windows: TimeWindow::ALL.map(ContentionWindow::new),
             waiters: BTreeMap::new(),
+            complete_since: None,
         }
     }
 }
@@ -79,6 +84,14 @@ impl ContentionTracker {
     /// Forgets the current waiters, but not the finished waits. Dropping the result frees their memory.
     pub fn take_waiters(&mut self) -> impl Sized + use<> {
         std::mem::take(&mut self.waiters)
+    }
+
+    pub fn set_complete_since(&mut self, since: Option<Instant>) {
+        self.complete_since = since;
+    }
+
+    pub fn waiter_count(&self, lock: &LockName) -> u64 {
+        self.waiters.get(lock).map_or(0, |it| it.count.into())
     }
 
     /// A claim starts to wait at a sidecar, which has only one team.
@@ -117,9 +130,10 @@ impl ContentionTracker {
             owner,
             trace_id,
             blocked_by,
+            blocker,
             ..
         } = &waits.longest;
-        if [claim_id, owner, trace_id]
+        if [claim_id, owner, trace_id, blocker]
             .into_iter()
             .chain(blocked_by)
             .any(|it| it.len() > SAMPLE_TEXT_BYTES_MAX)
@@ -135,7 +149,8 @@ impl ContentionTracker {
         );
         self.update_windows(now, |interval| {
             interval.record_wait(&waits.lock, &longest);
-            interval.record_shorter_waits(&waits.lock, count, sum);
+            interval.record_shorter_waits(&waits.lock, &longest, count, sum);
+            interval.record_local_waiters(now, &waits.lock, waits.waiters);
         });
     }
 
@@ -192,16 +207,18 @@ impl ContentionTracker {
     /// The locks with the most waiting time in a window, at most `limit`. Claims that still wait count from the start of
     /// their wait, even if that was before the window.
     pub fn report(&mut self, now: Instant, window: TimeWindow, limit: usize) -> ContentionView {
-        self.report_of(now, window, limit, &NameFilter::all())
+        self.report_of(now, window, limit, &NameFilter::all(), |_| None)
     }
 
-    /// As [`Self::report`]. Unless all locks are visible, the totals are those of the visible locks that had contention.
+    /// As [`Self::report`]. Unless all locks are visible, the totals are those of the visible locks that had contention. The
+    /// party that `holder_of` a lock returns is blamed for the waits that are not over.
     pub fn report_of(
         &mut self,
         now: Instant,
         window: TimeWindow,
         limit: usize,
         visible: &NameFilter,
+        holder_of: impl Fn(&LockName) -> Option<Arc<str>>,
     ) -> ContentionView {
         let index = TimeWindow::ALL.iter().position(|one| *one == window);
         let index = index.expect("`ALL` contains every window");
@@ -220,13 +237,21 @@ impl ContentionTracker {
         let mut locks: Vec<(LockName, LockStats)> = locks.into_iter().collect();
         locks.sort_by_key(|(_, stats)| std::cmp::Reverse((stats.wait_time, stats.refused_tries)));
         locks.truncate(limit.min(CONTENDED_LOCKS_MAX));
-        let locks = locks.into_iter().map(|(name, stats)| {
-            let waiting = self.waiters.get(&name);
-            let waiters = waiting.map_or(0, |waiting| waiting.count.into());
+        let locks = locks.into_iter().map(|(name, mut stats)| {
+            if let Some(waiting) = self.waiters.get(&name)
+                && let Some(party) = holder_of(&name)
+            {
+                stats.blame(&party, waiting.total_wait(now));
+            }
+            let waiters = self.waiter_count(&name);
             stats.into_view(name, waiters, now)
         });
+        let covered = self
+            .complete_since
+            .map_or(Duration::ZERO, |it| now.since(it));
         ContentionView {
             window,
+            covers_ms: Some(millis(covered.min(window.length()))),
             totals,
             locks: locks.collect(),
         }

@@ -5,16 +5,19 @@
 //! starts with that time, which is reported as `overcount`. The largest team replaces its own locks, and gives up entries to
 //! smaller teams.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::blame::earlier_by;
+use crate::blame::{Hold, earlier_by, party_name};
 use sidelock_platform::clock::Instant;
 use sidelock_table::collections::shares::Shares;
 use sidelock_table::id::LockName;
 use sidelock_table::team::Team;
-use sidelock_table::views::contention::{ContendedLock, ContentionTotals, TimeWindow, WaitSample};
+use sidelock_table::views::contention::{
+    ContendedLock, ContentionTotals, LOCAL_WAITS_INTERVAL, TimeWindow, WaitSample,
+};
 
 /// Most locks in one interval.
 const LOCKS_MAX: usize = 256;
@@ -22,6 +25,10 @@ const LOCKS_MAX: usize = 256;
 const SAMPLES_MAX: usize = 4;
 /// Most examples of waits for one lock in a report.
 const SAMPLES_REPORTED: usize = 20;
+/// Most parties whose blame is counted for one lock.
+const BLOCKERS_MAX: usize = 4;
+/// How long a sidecar's count of its waiters stands. The next report comes one hold and one interval later at most.
+const REPORT_LIFETIME: Duration = LOCAL_WAITS_INTERVAL.saturating_mul(2);
 
 /// A wait that has ended, with or without a grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,11 +39,29 @@ pub struct FinishedWait {
     pub identity: Arc<str>,
     pub team: Team,
     pub waited: Duration,
-    /// The claim to blame, and how much of the wait its hold took.
-    pub blocked_by: Option<(Arc<str>, Duration)>,
+    pub blocked_by: Option<BlamedClaim>,
     /// Empty if the request was not traced.
     pub trace_id: Arc<str>,
     pub ended_at: Instant,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BlamedClaim {
+    claim_id: Arc<str>,
+    /// See [`party_name`]. Empty if a sidecar of an earlier release has reported the wait.
+    party: Arc<str>,
+    /// How much of the wait its hold took.
+    blocked_for: Duration,
+}
+
+impl BlamedClaim {
+    pub fn new(hold: &Hold, blocked_for: Duration) -> Self {
+        Self {
+            claim_id: hold.claim.info.claim_id.as_str().into(),
+            party: party_name(&hold.claim).into(),
+            blocked_for,
+        }
+    }
 }
 
 impl FinishedWait {
@@ -47,21 +72,29 @@ impl FinishedWait {
             identity: view.identity,
             team,
             waited: view.wait_time,
-            blocked_by: view.blocked_by.map(|id| (id, view.blocked_for)),
+            blocked_by: view.blocked_by.map(|claim_id| BlamedClaim {
+                claim_id,
+                party: view.blocker,
+                blocked_for: view.blocked_for,
+            }),
             trace_id: view.trace_id,
             ended_at: earlier_by(now, view.ended_ago),
         }
     }
 
     pub fn into_view(self, now: Instant) -> WaitSample {
-        let (blocked_by, blocked_for) = self.blocked_by.unzip();
+        let (blocked_by, blocker, blocked_for) = match self.blocked_by {
+            Some(it) => (Some(it.claim_id), it.party, it.blocked_for),
+            None => Default::default(),
+        };
         WaitSample {
             claim_id: self.claim_id,
             owner: self.owner,
             identity: self.identity,
             wait_time: self.waited,
             blocked_by,
-            blocked_for: blocked_for.unwrap_or_default().min(self.waited),
+            blocker,
+            blocked_for: blocked_for.min(self.waited),
             trace_id: self.trace_id,
             ended_ago: now.since(self.ended_at),
         }
@@ -174,16 +207,32 @@ impl Interval {
             stats.wait_time += wait.waited;
             stats.waits += 1;
             stats.longest_wait = stats.longest_wait.max(wait.waited);
+            stats.blame_like(wait, wait.waited);
             stats.samples.truncate(SAMPLES_MAX - 1);
             stats.samples.push_front(wait.clone());
         }
     }
 
-    /// Counts waits that are shorter than one just recorded.
-    pub(super) fn record_shorter_waits(&mut self, lock: &LockName, count: u64, sum: Duration) {
+    /// Notes how many claims wait at a sidecar, for a lock whose wait was just recorded.
+    pub(super) fn record_local_waiters(&mut self, now: Instant, lock: &LockName, waiters: u64) {
+        if let Some(stats) = self.locks.get_mut(lock) {
+            stats.local_waiters = (now, waiters);
+            stats.peak_waiters = stats.peak_waiters.max(waiters);
+        }
+    }
+
+    /// Counts waits that are shorter than `longest`, which was just recorded, and blames them on the same party.
+    pub(super) fn record_shorter_waits(
+        &mut self,
+        lock: &LockName,
+        longest: &FinishedWait,
+        count: u64,
+        sum: Duration,
+    ) {
         self.totals.wait_time += sum;
         self.totals.waits += count;
         if let Some(stats) = self.locks.get_mut(lock) {
+            stats.blame_like(longest, sum);
             stats.wait_time += sum;
             stats.waits += count;
         }
@@ -202,6 +251,13 @@ impl Interval {
             return;
         };
         stats.wait_time = correct(stats.wait_time);
+        if wait.blocked_by != corrected.blocked_by {
+            let party = wait.blocked_by.as_ref().map(|it| &it.party);
+            if let Some((_, time)) = stats.blockers.iter_mut().find(|it| Some(&it.0) == party) {
+                *time = time.saturating_sub(wait.waited);
+            }
+            stats.blame_like(corrected, waited);
+        }
         if let Some(sample) = stats.samples.iter_mut().find(|sample| **sample == *wait) {
             sample.clone_from(corrected);
         }
@@ -304,6 +360,10 @@ pub(super) struct LockStats {
     handover_time: Duration,
     recalls: u64,
     pub(super) refused_tries: u64,
+    /// The waiting time that each party has caused. When it is full, a new party replaces the least one.
+    blockers: Vec<(Arc<str>, Duration)>,
+    /// A sidecar's last count of its waiters, with the time of that report.
+    local_waiters: (Instant, u64),
     /// Newest first.
     samples: VecDeque<FinishedWait>,
 }
@@ -329,7 +389,27 @@ impl LockStats {
         self.peak_waiters = self.peak_waiters.max(count);
     }
 
+    pub(super) fn blame(&mut self, party: &Arc<str>, time: Duration) {
+        if let Some((_, sum)) = self.blockers.iter_mut().find(|it| it.0 == *party) {
+            *sum += time;
+        } else if !party.is_empty() {
+            self.blockers.sort_by_key(|(_, sum)| Reverse(*sum));
+            self.blockers.truncate(BLOCKERS_MAX - 1);
+            self.blockers.push((Arc::clone(party), time));
+        }
+    }
+
+    fn blame_like(&mut self, wait: &FinishedWait, time: Duration) {
+        if let Some(blamed) = &wait.blocked_by {
+            self.blame(&blamed.party, time);
+        }
+    }
+
     fn add(&mut self, other: &Self) {
+        for (party, time) in &other.blockers {
+            self.blame(party, *time);
+        }
+        self.local_waiters = self.local_waiters.max(other.local_waiters);
         self.wait_time += other.wait_time;
         self.overcount += other.overcount;
         self.waits += other.waits;
@@ -345,8 +425,14 @@ impl LockStats {
             .extend(other.samples.iter().take(room).cloned());
     }
 
-    /// `waiters` is the number of claims that wait now.
+    /// `waiters` is the number of claims that wait now. A sidecar's count may include them.
     pub(super) fn into_view(self, name: LockName, waiters: u64, now: Instant) -> ContendedLock {
+        let (reported_at, reported) = self.local_waiters;
+        let waiters = match now.since(reported_at) < REPORT_LIFETIME {
+            true => waiters.max(reported),
+            false => waiters,
+        };
+        let blocker = self.blockers.into_iter().max_by_key(|(_, time)| *time);
         let samples = self.samples.into_iter();
         ContendedLock {
             name,
@@ -361,6 +447,7 @@ impl LockStats {
             handover_time: self.handover_time,
             recalls: self.recalls,
             refused_tries: self.refused_tries,
+            blocker: blocker.map(|(party, _)| party).unwrap_or_default(),
             samples: samples.map(|wait| wait.into_view(now)).collect(),
         }
     }

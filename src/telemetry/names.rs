@@ -204,9 +204,9 @@ attributes! {
     LOCK_HOLDER_DURATION = "lock.holder.duration", "double", "lock.acquire, lock.long_wait, lock.wait", "Seconds of the wait for which the blocking claim held the lock";
     LOCK_HOLDER_IDENTITY = "lock.holder.identity", "string", "lock.acquire, lock.long_wait, lock.wait", "Identity of the blocking claim's sidecar";
     LOCK_HOLDER_OWNER = "lock.holder.owner", "string", "lock.acquire, lock.long_wait, lock.wait", "Owner of the blocking claim";
-    LOCK_HOLDER_SERVICE = "lock.holder.service", "string", "lock.acquire, lock.long_wait, lock.wait", "Service that made the blocking claim";
+    LOCK_HOLDER_SERVICE = "lock.holder.service", "string", "lock.acquire, lock.long_wait, lock.wait", "Service that made the blocking claim, or else its program";
     LOCK_HOLDER_CALL_SITE = "lock.holder.call_site", "string", "lock.acquire, lock.long_wait, lock.wait", "Call site of the blocking claim";
-    LOCK_RECALL = "lock.recall", "boolean", "lock.hold", "Whether the lock was recalled while the claim held it; the span links to the spans of the waiting claims";
+    LOCK_RECALL = "lock.recall", "boolean", "lock.hold", "Whether the lock was recalled while the claim held it; the span links to the `lock.wait` span of the waiting claim";
     LOCK_HOLD_DURATION = "lock.hold.duration", "double", "lock.hold, log records", "Seconds from the grant to the end";
     LOCK_END_STATE = "lock.end.state", "string", "lock.hold", "released, expired, lost, cancelled or revoked";
     LOCK_END_REASON = "lock.end.reason", "string", "lock.hold, log records", "Why the claim ended. A span omits this attribute if the app released the claim";

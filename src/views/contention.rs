@@ -41,6 +41,11 @@ pub struct ContentionBody<'a> {
     /// The length of the window, which ends now. Open enum: 1m, 10m, 1h.
     #[schema(example = "1m")]
     pub window: &'a str,
+    /// The latest part of the window for which the figures are complete. It is shorter than the window after a change of the leader,
+    /// or with the scope `pod` after a start of the sidecar, and 0 while no leader answers. Absent if the node is older than 0.7.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub covers_ms: Option<u64>,
     /// The sidecars whose waits are counted. Open enum: pod, cluster.
     #[schema(example = "pod")]
     pub scope: &'a str,
@@ -82,8 +87,8 @@ pub struct ContendedLockBody<'a> {
     pub waits: u64,
     /// The longest wait so far.
     pub wait_max_ms: u64,
-    /// The number of claims that wait now. The cluster counts claims that wait for a delegated lock in one sidecar as
-    /// one claim.
+    /// The number of claims that wait now. For a delegated lock, this is the count that its sidecar has reported within the last
+    /// 4 seconds.
     pub waiters: u64,
     /// The largest number of claims that waited at the same time.
     pub waiters_max: u64,
@@ -105,6 +110,10 @@ pub struct ContendedLockBody<'a> {
     /// How much of `wait_ms` may belong to other locks. Memory is bounded, so a lock can take over the counter of
     /// another one.
     pub overcount_ms: u64,
+    /// Who has caused most of the waiting: a service, or else a program, an owner or a sidecar. Absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, example = "billing")]
+    pub blocker: Option<&'a str>,
     /// Some of the waits, newest first; at most 20.
     pub samples: Vec<WaitSampleBody<'a>>,
 }
@@ -141,6 +150,7 @@ impl<'a> ContentionBody<'a> {
     pub fn new(freshness: Freshness, scope: ContentionScope, view: &'a ContentionView) -> Self {
         Self {
             window: view.window.as_str(),
+            covers_ms: view.covers_ms,
             scope: scope.as_str(),
             total: ContentionTotalsBody {
                 wait_ms: millis(view.totals.wait_time),
@@ -170,6 +180,7 @@ impl<'a> From<&'a ContendedLock> for ContendedLockBody<'a> {
             recalls: lock.recalls,
             refused_tries: lock.refused_tries,
             overcount_ms: millis(lock.overcount),
+            blocker: Some(&*lock.blocker).filter(|it| !it.is_empty()),
             samples: lock.samples.iter().map(WaitSampleBody::from).collect(),
         }
     }

@@ -8,7 +8,7 @@ use super::freshness::{Freshness, FreshnessBody};
 use super::history::HistoryItemBody;
 use super::json_values::lock_state_name;
 use super::locks::{HolderBody, WaiterBody};
-use super::waits::ClaimSummaryBody;
+use super::waits::{ClaimSummaryBody, WaitEdgeBody};
 use sidelock_table::duration::millis;
 use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
 
@@ -86,6 +86,10 @@ pub struct LockExplanationBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub lock_delay_ms: Option<u32>,
+    /// What keeps a holder from releasing: the wait of its owner, then that of the owner whom it waits for, and so on. If nobody
+    /// holds the lock, the chain begins with the first waiter. It has at most 8 edges, and ends before a lock that you may not see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chain: Vec<WaitEdgeBody<'a>>,
     /// The latest five records of the lock's history, newest first.
     pub history: Vec<HistoryItemBody<'a>>,
     #[serde(flatten)]
@@ -117,6 +121,7 @@ impl<'a> LockExplanationBody<'a> {
             queue: (1..).zip(&view.queue).map(explain_waiter).collect(),
             queue_length: view.waiter_count,
             lock_delay_ms: view.lock_delay_ms,
+            chain: view.chain.iter().map(WaitEdgeBody::from).collect(),
             history: view.history.iter().map(HistoryItemBody::from).collect(),
             freshness: freshness.into(),
         }

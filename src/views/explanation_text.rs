@@ -6,14 +6,44 @@ use super::claim_name::name_of;
 use super::history::HistoryItemBody;
 use super::lease::describe_lease;
 use sidelock_config::duration::HumanDuration;
+use sidelock_table::claim::WaitEdge;
 use sidelock_table::id::ClaimId;
 use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
 
 /// Number of claims or locks that a sentence names. The others are only counted.
 const NAMED_MAX: usize = 3;
 
-/// Describes the state of a lock and its wait queue.
+/// Describes the state of a lock, its wait queue, and the waits that keep it so.
 pub fn describe_lock(view: &LockExplanation) -> String {
+    let mut clauses = vec![describe_state(view)];
+    clauses.extend(view.chain.iter().map(describe_link));
+    if view.has_hidden_chain {
+        let last = view.chain.last().map(|it| name_of(&it.blocker.info));
+        let first = if view.holders.is_empty() {
+            "the next claim"
+        } else {
+            "a holder"
+        };
+        let name = last.as_deref().unwrap_or(first);
+        clauses.push(format!(
+            "{name} itself waits for a lock that you may not see"
+        ));
+    }
+    clauses.join("; ")
+}
+
+fn describe_link(edge: &WaitEdge) -> String {
+    let (waiter, lock) = (name_of(&edge.waiter.info), &edge.lock);
+    let (blocker, sidecar) = (name_of(&edge.blocker.info), &edge.blocker.identity);
+    let relation = if edge.blocker_holds {
+        "held by"
+    } else {
+        "behind"
+    };
+    format!("{waiter} itself waits for {lock}, {relation} {blocker} on {sidecar}")
+}
+
+fn describe_state(view: &LockExplanation) -> String {
     let queue = describe_queue(view);
     if !view.holders.is_empty() {
         let count = usize::try_from(view.holder_count).unwrap_or(usize::MAX);
@@ -227,6 +257,8 @@ mod tests {
             queue: Vec::new(),
             waiter_count: 0,
             lock_delay_ms: None,
+            chain: Vec::new(),
+            has_hidden_chain: false,
             history: Vec::new(),
             unsearched_before: None,
         }

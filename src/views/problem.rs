@@ -229,7 +229,8 @@ impl IntoResponse for Problem {
 /// An error (RFC 9457). The code determines which further members there are: `lock`, `holder` and `queue_length` with
 /// `lock-held` and `wait-timeout`; `cycle` with `deadlock`, and `truncated` if some edges of the cycle are missing,
 /// because there are too many or you may not see their locks; `state` and `reason` with `claim-lost`; `unknown_fields`
-/// with `invalid-request`. A durable `holder` has `durable` and `expires_in_ms`.
+/// with `invalid-request`. A durable `holder` has `durable` and `expires_in_ms`. A `holder` with `waiting` holds nothing yet,
+/// but is ahead in the queue.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Problem)]
 pub struct ProblemBody<'a> {

@@ -105,6 +105,7 @@ impl QuerySource for ReplayedTable {
     ) -> ContentionView {
         ContentionView {
             window,
+            covers_ms: Some(0),
             totals: ContentionTotals::default(),
             locks: Vec::new(),
         }

@@ -12,6 +12,7 @@ use crate::entries::effect_dispatcher::EffectDispatcher;
 use crate::entries::watchers::ChangeWatch;
 use crate::raft::group::{RaftGroup, ReadError};
 use crate::reports::attempt_log::first_number_at;
+use crate::reports::present_holders::oldest_holder_party;
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
 use sidelock_leader::requests::delegations::{Resolution, UnresolvedDelegation};
 use sidelock_leader::requests::wait::{Wait, WaitEnd, Watched};
@@ -31,7 +32,6 @@ use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::views::contention::{ContentionView, TimeWindow};
 use sidelock_table::views::locks::{HistoryPage, HistoryQuery, HistorySource, HistoryView};
 use sidelock_table::views::name_filter::NameFilter;
-use sidelock_telemetry::contention::ContentionTracker;
 use sidelock_views::fleet::moves::SlotHolderBody;
 use sidelock_views::freshness::UNKNOWN_AGE_MS;
 
@@ -444,10 +444,12 @@ impl QuerySource for TableReader {
 
     fn contention(&self, window: TimeWindow, limit: usize, visible: &NameFilter) -> ContentionView {
         let now = self.0.clock.now();
-        let report =
-            |tracker: &mut ContentionTracker| tracker.report_of(now, window, limit, visible);
         // No entry can be applied during a report. The table's lock shows that to Raft's thread, which must not wait.
-        self.read(|_| self.0.dispatcher.telemetry().with_contention(report))
+        self.read(|table| {
+            let holder_of = |lock: &LockName| oldest_holder_party(table, lock);
+            let telemetry = self.0.dispatcher.telemetry();
+            telemetry.with_contention(|it| it.report_of(now, window, limit, visible, holder_of))
+        })
     }
 
     fn sidecar_version(&self, session: SessionId) -> Option<String> {

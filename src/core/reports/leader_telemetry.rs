@@ -129,6 +129,10 @@ impl LeaderTelemetry {
             std::mem::take(&mut state.operation_spans),
         );
         state.recalled_since.clear();
+        state
+            .waits
+            .contention
+            .set_complete_since(serving.then(|| self.now()));
         // Freeing many waits takes long, and Raft's thread may need this lock.
         drop(state);
         drop(old);

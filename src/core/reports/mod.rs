@@ -5,4 +5,4 @@ pub(crate) mod claim_reports;
 pub(crate) mod history_export;
 pub(crate) mod leader_telemetry;
 pub(crate) mod observed_waits;
-mod present_holders;
+pub(crate) mod present_holders;

@@ -15,15 +15,17 @@ use sidelock_table::state::record_details::saturate;
 use sidelock_table::team::Team;
 use sidelock_table::views::contention::WaitReport;
 use sidelock_telemetry::blame::{Blame, Hold, HoldLog, IndexedHold, earlier_by};
-use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
+use sidelock_telemetry::contention::{BlamedClaim, ContentionTracker, FinishedWait};
 use sidelock_telemetry::names;
-use sidelock_telemetry::spans::traces::SpanHandle;
+use sidelock_telemetry::spans::traces::{self, SpanHandle};
 use sidelock_timers::revision_ages::SAMPLING_ERROR_MAX;
 
 /// Claims of an earlier leader's queues that one entry adds.
 const EARLIER_WAITS_PER_ENTRY: usize = 1_024;
 /// Holders whose waits are corrected when they end. Beyond this number, the earlier ones keep what the leader has measured.
 const MEASURED_WAITS_MAX: usize = 65_536;
+/// Waits for several locks that one entry moves to the lock that blocks them now.
+const RECOUNTS_PER_ENTRY: usize = 256;
 const HOLD_LOG_BYTES: usize = 8 << 20;
 
 /// A log entry that has just been applied.
@@ -56,6 +58,10 @@ pub(super) struct ObservedWaits {
     first_waiters: BTreeMap<LockName, BTreeSet<ClaimRef>>,
     /// Those of them that need one after this entry.
     outdated: BTreeSet<ClaimRef>,
+    /// The claims that wait for several locks, by the lock under which they count.
+    joint_waiters: BTreeMap<LockName, BTreeSet<ClaimRef>>,
+    /// Those of these locks whose holders have changed.
+    changed_locks: BTreeSet<LockName>,
     reports: Vec<DueReport>,
     earlier_waits: WaitScan,
 }
@@ -75,6 +81,8 @@ struct ObservedWait {
     seen_at: (Instant, Revision),
     /// Not empty.
     locks: Arc<[LockRequest]>,
+    /// The position of the lock under which the claim counts as a waiter.
+    counted: usize,
     claim_id: ClaimId,
     durable_id: Option<ClaimId>,
     /// The wait of an election's standby is not contention.
@@ -103,7 +111,11 @@ impl ObservedWaits {
     ) {
         let operation = operation.filter(|_| !record.info.is_candidate());
         let span = operation
-            .map(|it| it.child("lock.wait", None))
+            .filter(|it| it.is_recording())
+            .map(|it| {
+                let id = traces::wait_span(&record.info.trace_id, record.claim);
+                it.child("lock.wait", id.map(|it| it.span_id()))
+            })
             .unwrap_or_default();
         if span.is_recording() {
             span.set_attribute(names::LOCK_CLAIM_ID, record.info.claim_id.to_string());
@@ -144,7 +156,7 @@ impl ObservedWaits {
         ) {
             return None;
         }
-        let lock = &wait.locks[blame.as_ref().map_or(0, |it| it.lock_index)].name;
+        let lock = &wait.locks[blame.as_ref().map_or(wait.counted, |it| it.lock_index)].name;
         let sample = finished_wait(record, waited, blame, entry.now);
         if is_granted {
             if self.measured.len() >= MEASURED_WAITS_MAX {
@@ -229,11 +241,15 @@ impl ObservedWaits {
             .iter()
             .filter_map(|it| self.first_waiters.get(&it.name));
         self.outdated.extend(waiters.flatten());
+        let counted = locks.iter().map(|it| &it.name);
+        let counted = counted.filter(|it| self.joint_waiters.contains_key(*it));
+        self.changed_locks.extend(counted.cloned());
     }
 
     /// Call it after the last record of an entry.
     pub(super) fn take_reports(&mut self, entry: AppliedEntry) -> Vec<DueReport> {
         self.forget_missed_ends(entry.table);
+        self.recount_joint_waiters(entry);
         for claim in std::mem::take(&mut self.outdated) {
             self.report(entry, claim, false);
         }
@@ -264,13 +280,7 @@ impl ObservedWaits {
     fn insert(&mut self, entry: AppliedEntry, claim: ClaimRef, team: &Team, wait: ObservedWait) {
         // The search for earlier waits may have found this claim too.
         self.remove(claim);
-        if !wait.is_standby {
-            self.contention.record_waiting_since(
-                entry.now,
-                (team, &wait.locks[0].name),
-                wait.since,
-            );
-        }
+        self.count(entry.now, claim, team, &wait);
         self.holds.add_waiter(&wait.locks);
         if claims_ahead(entry.table, claim) == Some(0) {
             for lock in wait.locks.iter() {
@@ -286,10 +296,7 @@ impl ObservedWaits {
 
     fn remove(&mut self, claim: ClaimRef) -> Option<ObservedWait> {
         let wait = self.waits.remove(&claim)?;
-        if !wait.is_standby {
-            self.contention
-                .record_dequeued(&wait.locks[0].name, wait.since);
-        }
+        self.uncount(claim, &wait);
         self.holds.remove_waiter(&wait.locks);
         for LockRequest { name, .. } in wait.locks.iter() {
             if self
@@ -301,6 +308,51 @@ impl ObservedWaits {
             }
         }
         Some(wait)
+    }
+
+    fn count(&mut self, now: Instant, claim: ClaimRef, team: &Team, wait: &ObservedWait) {
+        let lock = &wait.locks[wait.counted].name;
+        if !wait.is_standby {
+            self.contention
+                .record_waiting_since(now, (team, lock), wait.since);
+        }
+        if wait.locks.len() > 1 {
+            self.joint_waiters
+                .entry(lock.clone())
+                .or_default()
+                .insert(claim);
+        }
+    }
+
+    fn uncount(&mut self, claim: ClaimRef, wait: &ObservedWait) {
+        let lock = &wait.locks[wait.counted].name;
+        if !wait.is_standby {
+            self.contention.record_dequeued(lock, wait.since);
+        }
+        let joint = self.joint_waiters.get_mut(lock);
+        if joint.is_some_and(|it| it.remove(&claim) && it.is_empty()) {
+            self.joint_waiters.remove(lock);
+        }
+    }
+
+    /// Moves the waiters of locks that have become free to a lock that blocks them.
+    fn recount_joint_waiters(&mut self, entry: AppliedEntry) {
+        let table = entry.table;
+        let changed = std::mem::take(&mut self.changed_locks).into_iter();
+        let free = changed.filter(|name| table.lock(name).is_some_and(|it| it.holders.is_empty()));
+        let claims = free
+            .filter_map(|name| self.joint_waiters.get(&name))
+            .flatten();
+        for claim in Vec::from_iter(claims.take(RECOUNTS_PER_ENTRY).copied()) {
+            if let Some((counted, record)) = table.blocking_lock(claim).zip(table.claim(claim))
+                && let Some(mut wait) = self.waits.remove(&claim)
+            {
+                self.uncount(claim, &wait);
+                wait.counted = counted;
+                self.count(entry.now, claim, &record.team, &wait);
+                self.waits.insert(claim, wait);
+            }
+        }
     }
 
     /// An entry with more records than the history keeps hides the ends of some waits. A search starts only when it will
@@ -406,6 +458,10 @@ impl ObservedWait {
             since: entry.now,
             seen_at: (entry.now, entry.table.counters().revision),
             locks: Arc::clone(locks),
+            counted: match locks.len() {
+                1 => 0,
+                _ => entry.table.blocking_lock(claim).unwrap_or(0),
+            },
             claim_id: info.claim_id.clone(),
             durable_id: entry.table.lease(claim).map(|it| it.id.id.clone()),
             is_standby: info.is_candidate(),
@@ -423,7 +479,7 @@ fn claims_ahead(table: &Table, claim: ClaimRef) -> Option<u32> {
     }
 }
 
-/// The span has no length, because the sidecar's span already shows the wait as a bar.
+/// The span only marks the start, because the sidecar's span already shows the wait as a bar.
 fn end_span(span: SpanHandle, is_granted: bool, waited: Duration, blame: Option<&Blame>) {
     span.set_attribute(
         names::LOCK_OUTCOME,
@@ -452,7 +508,7 @@ fn finished_wait(
         identity: Arc::clone(&record.identity),
         team: record.team.clone(),
         waited,
-        blocked_by: blame.map(|it| (it.hold.claim.info.claim_id.as_str().into(), it.blocked_for)),
+        blocked_by: blame.map(|it| BlamedClaim::new(&it.hold, it.blocked_for)),
         trace_id: Arc::clone(&record.info.trace_id),
         ended_at,
     }

@@ -1,8 +1,12 @@
 //! Finds the claims that keep a waiter from its locks at present.
 
+use std::sync::Arc;
+
 use sidelock_table::Table;
 use sidelock_table::claim::{LockRequest, Mode};
-use sidelock_table::id::ClaimRef;
+use sidelock_table::collections::holders::Holder;
+use sidelock_table::id::{ClaimRef, LockName};
+use sidelock_telemetry::blame::party_name;
 
 /// Of a lock with more holders, only so many are compared.
 const HOLDERS_READ_MAX: usize = 256;
@@ -21,14 +25,7 @@ pub(super) fn present_holders(
     locks: &[LockRequest],
 ) -> Vec<PresentHolder> {
     let oldest = locks.iter().enumerate().filter_map(|(lock_index, wanted)| {
-        let holders = table
-            .lock(&wanted.name)?
-            .holders
-            .entries()
-            .take(HOLDERS_READ_MAX);
-        let holder = holders
-            .filter(|it| it.claim != waiter)
-            .min_by_key(|it| it.token)?;
+        let holder = oldest_holder(table, &wanted.name, Some(waiter))?;
         Some(PresentHolder {
             lock_index,
             claim: holder.claim,
@@ -38,4 +35,22 @@ pub(super) fn present_holders(
     let mut oldest = Vec::from_iter(oldest);
     oldest.sort_by_key(|it| it.is_shared && locks[it.lock_index].mode == Mode::Shared);
     oldest
+}
+
+/// See [`party_name`].
+pub(crate) fn oldest_holder_party(table: &Table, lock: &LockName) -> Option<Arc<str>> {
+    let claim = oldest_holder(table, lock, None)?.claim;
+    let holder = table.local_holder(claim);
+    Some(party_name(&holder.unwrap_or_else(|| table.claim_summary(claim))).into())
+}
+
+fn oldest_holder<'a>(
+    table: &'a Table,
+    lock: &LockName,
+    but: Option<ClaimRef>,
+) -> Option<&'a Holder> {
+    let holders = table.lock(lock)?.holders.entries().take(HOLDERS_READ_MAX);
+    holders
+        .filter(|it| Some(it.claim) != but)
+        .min_by_key(|it| it.token)
 }

@@ -30,7 +30,7 @@
 //! | state | 0, 17, hash slot | Slot | as in the lock table |
 //! | state | 0, 18, hash slot, hash slot | JointClaim | as in the lock table |
 //! | state | 0, 19, team or class | HistoryGap | as in the lock table |
-//! | state | 0, 20, revision, class, 0, team | HistoryChunk | as in the lock table |
+//! | state | 0, 20, revision, class, 0, team; above the lowest tier also 0, tier | HistoryChunk | as in the lock table |
 //! | state | 0, 21, number | FreeLocks | as in the lock table |
 //! | state | 0, 255 | empty | while a large snapshot is installed |
 //!
@@ -42,6 +42,7 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision, Seq, SessionId};
 use sidelock_table::lock_class::LockClass;
 use sidelock_table::state::history_rings::ChunkKey;
+use sidelock_table::state::history_tier::HistoryTier;
 use sidelock_table::state::lock_table::{StoredKey, StoredObject};
 use sidelock_table::team::{Team, TeamClaimId};
 use sidelock_wire::RAFT_GROUP;
@@ -153,9 +154,17 @@ pub fn object(key: &StoredKey) -> Vec<u8> {
             numeric_key(18, &[first.number().into(), second.number().into()])
         }
         StoredKey::HistoryGap(team) => text_key(19, &team.0),
-        StoredKey::HistoryChunk(ChunkKey { start, class, team }) => {
+        StoredKey::HistoryChunk(ChunkKey {
+            start,
+            class,
+            team,
+            tier,
+        }) => {
             let mut key = numeric_key(20, &[start.0]);
             key.extend_from_slice(format!("{class}\0{}", team.0).as_bytes());
+            if *tier != HistoryTier::Routine {
+                key.extend_from_slice(&[0, *tier as u8]);
+            }
             key
         }
         StoredKey::FreeLocks(number) => numeric_key(21, &[*number]),
@@ -216,7 +225,14 @@ pub fn parse_object(key: &[u8]) -> Option<StoredKey> {
         19 => (StoredKey::HistoryGap(Team(text()?.into())), rest.len()),
         20 => {
             let (class, team) = std::str::from_utf8(rest.get(8..)?).ok()?.split_once('\0')?;
+            let (team, tier) = match team.split_once('\0') {
+                None => (team, HistoryTier::Routine),
+                Some((team, "\u{1}")) => (team, HistoryTier::Notable),
+                Some((team, "\u{2}")) => (team, HistoryTier::Incident),
+                Some(_) => return None,
+            };
             let key = ChunkKey {
+                tier,
                 start: Revision(number()?),
                 class: class.into(),
                 team: Team(team.into()),

@@ -39,6 +39,7 @@ impl Query for GetContention {
     }
 
     fn merge(&self, mut one: Self::Output, other: Self::Output) -> Self::Output {
+        one.covers_ms = one.covers_ms.into_iter().chain(other.covers_ms).min();
         let ContentionView { totals, locks, .. } = &mut one;
         totals.wait_time += other.totals.wait_time;
         totals.waits += other.totals.waits;
@@ -59,6 +60,9 @@ impl Query for GetContention {
 
 /// A lock that has moved has contention in two clusters.
 fn add_contention(sum: &mut ContendedLock, other: ContendedLock) {
+    if other.wait_time > sum.wait_time {
+        sum.blocker = other.blocker;
+    }
     sum.wait_time += other.wait_time;
     sum.overcount += other.overcount;
     sum.waits += other.waits;

@@ -63,6 +63,8 @@ impl Query for ExplainLock {
                     queue: Vec::new(),
                     waiter_count: 0,
                     lock_delay_ms: None,
+                    chain: Vec::new(),
+                    has_hidden_chain: false,
                     history,
                     unsearched_before,
                 }
@@ -92,6 +94,7 @@ impl Query for ExplainLock {
                 *name = prefix.strip(name);
             }
         }
+        prefix.strip_edges(&mut output.chain);
         strip_records(&mut output.history, prefix);
     }
 
@@ -107,6 +110,14 @@ impl Query for ExplainLock {
 /// Removes the names of other locks that the caller may not read.
 fn redact(output: &mut LockExplanation, visible: &NameFilter) {
     redact_records(&mut output.history, visible);
+    if let Some(hidden) = output
+        .chain
+        .iter()
+        .position(|it| !visible.contains(&it.lock))
+    {
+        output.chain.truncate(hidden);
+        output.has_hidden_chain = true;
+    }
     for waiter in &mut output.queue {
         let all = waiter.other_blocked_locks.len();
         waiter

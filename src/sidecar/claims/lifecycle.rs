@@ -84,7 +84,13 @@ impl Claims {
 
     /// The claim is in a queue. False if it is no news, or if the claim is a try: that one waits only until the
     /// cluster knows whether a delegated lock is in use.
-    pub fn queue(&mut self, now: Instant, key: ClaimKey, report: QueueReport) -> bool {
+    pub fn queue(
+        &mut self,
+        now: Instant,
+        key: ClaimKey,
+        report: QueueReport,
+        counted_lock: usize,
+    ) -> bool {
         let applies = self.get(key).is_some_and(|claim| {
             let is_try = claim.local_lock().is_none() && !claim.placement.may_be_queued();
             claim.is_requested() && !is_try
@@ -96,6 +102,7 @@ impl Claims {
                     Arc::new(QueueEntry {
                         queued_at: now,
                         claims_ahead: report.claims_ahead,
+                        counted_lock,
                         blame: None,
                         is_reported: false,
                         first_blocker: report.blocked_by.clone(),

@@ -115,6 +115,7 @@ pub fn reported_claim(
         claim.queue_entry = Some(Arc::new(QueueEntry {
             queued_at: now,
             claims_ahead: *ahead,
+            counted_lock: 0,
             blame: None,
             is_reported: false,
             first_blocker: blocked_by.clone().map(Box::new),

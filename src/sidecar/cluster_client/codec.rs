@@ -201,7 +201,7 @@ fn decode_renewal(reply: v1::RenewalReply) -> Result<RenewalResponse, ConvertErr
 }
 
 fn decode_operation(reply: v1::OperationReply) -> Result<OperationResponse, ConvertError> {
-    let earns_delegation = !reply.delegation_unearned;
+    let (earns_delegation, has_turns) = (!reply.delegation_unearned, reply.has_turns);
     // The session follows from the stream.
     let (seq, outcome) = convert::decode_operation_reply(SessionId(0), reply)?;
     let reply = match outcome {
@@ -212,6 +212,7 @@ fn decode_operation(reply: v1::OperationReply) -> Result<OperationResponse, Conv
         seq,
         reply,
         earns_delegation,
+        has_turns,
     })
 }
 

@@ -348,6 +348,8 @@ pub struct OperationResponse {
     pub reply: Option<SequencedReply>,
     /// For a claim: whether the next claim on its lock should ask for the delegation.
     pub earns_delegation: bool,
+    /// Whether the table's version has turns.
+    pub has_turns: bool,
 }
 
 pub type QueryResponse = NodeResponse<AnyOutput>;

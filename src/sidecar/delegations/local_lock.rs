@@ -16,6 +16,7 @@ use sidelock_table::delegation::lifecycle::ENDED_CLAIMS_MAX;
 use sidelock_table::duration::millis;
 use sidelock_table::id::TokenBlock;
 use sidelock_table::id::{LockName, Revision, Seq, Token};
+use sidelock_table::state::history_tier::HistoryTier;
 
 /// A lock with its queues and its entries in the indexes.
 const LOCK_BYTES: usize = 1_536;
@@ -30,6 +31,8 @@ pub struct LocalHolder {
     pub mode: Mode,
     /// Its token.
     pub token: Token,
+    /// When it was granted.
+    pub since: Instant,
 }
 
 /// The request that was sent for all claims that wait here.
@@ -99,7 +102,7 @@ pub struct Delegation {
     pub latest_tokens: LatestTokens,
     /// Claims that were granted without a request to the cluster.
     pub local_grants: u64,
-    /// The latest claims that have held under the delegation and ended.
+    /// The latest and the most notable claims that have held under the delegation and ended.
     pub ended_claims: VecDeque<EndedClaim>,
     /// Set if the delegation serves waiters of the cluster's queue, and no others.
     pub turn: Option<Turn>,
@@ -120,6 +123,8 @@ pub struct LocalLock {
     pub idle_since: Option<Instant>,
     /// When the last holder ended.
     pub freed_at: Option<Instant>,
+    /// The last timer that was set to find a long hold.
+    pub(super) long_hold_timer: Instant,
     /// What the lock takes of the memory budget.
     pub(super) charged_bytes: usize,
 }
@@ -188,6 +193,15 @@ impl Delegation {
         is_due.then_some(self.refill_size)
     }
 
+    /// The newer half stays in any case, so that history also has the latest claims.
+    fn drop_dullest_claim(&mut self) {
+        let older = self.ended_claims.iter().take(ENDED_CLAIMS_MAX / 2 + 1);
+        let tiers = older.map(|it| HistoryTier::of_hold(it.cause, it.waited_ms, it.held_ms));
+        if let Some((_, index)) = tiers.zip(0..).min() {
+            self.ended_claims.remove(index);
+        }
+    }
+
     fn tokens_left(&self) -> u64 {
         self.token_block.len() + self.spare_token_block.len()
     }
@@ -222,6 +236,7 @@ impl LocalLock {
             new_waiters: VecDeque::new(),
             idle_since: None,
             freed_at: None,
+            long_hold_timer: Instant::default(),
             charged_bytes: 0,
         }
     }
@@ -273,7 +288,7 @@ impl LocalLock {
             return;
         };
         if delegation.ended_claims.len() == ENDED_CLAIMS_MAX && delegation.turn.is_none() {
-            delegation.ended_claims.pop_front();
+            delegation.drop_dullest_claim();
         }
         delegation.ended_claims.push_back(EndedClaim {
             info: report.claim_info,
@@ -450,9 +465,19 @@ impl LocalLock {
     }
 
     /// Gives the lock to a waiter of its turn.
-    pub(super) fn grant_in_turn(&mut self, key: ClaimKey, mode: Mode) -> Option<Token> {
+    pub(super) fn grant_in_turn(
+        &mut self,
+        now: Instant,
+        key: ClaimKey,
+        mode: Mode,
+    ) -> Option<Token> {
         let (token, _) = self.delegation_mut()?.take_token(mode)?;
-        self.holders.push(LocalHolder { key, mode, token });
+        self.holders.push(LocalHolder {
+            key,
+            mode,
+            token,
+            since: now,
+        });
         Some(token)
     }
 
@@ -528,6 +553,7 @@ impl LocalLock {
             key,
             mode: waiter.mode,
             token,
+            since: now,
         });
         Some(LocalGrant {
             key,

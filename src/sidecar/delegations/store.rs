@@ -32,11 +32,13 @@ pub struct Delegations {
     pub(super) unsettled: BTreeMap<LocalLockId, Option<ClaimKey>>,
     /// Delegated locks with waiting claims that could not be granted because the session was not safe.
     pub(super) blocked: BTreeSet<LocalLockId>,
-    /// When to check a batch of waiters or a turn, which may have ended by then.
+    /// When to check a batch of waiters, a turn or a hold, which may have ended by then.
     pub(super) timers: BTreeSet<(Instant, LocalLockId)>,
     /// Set when the sidecar stops.
     pub(super) is_draining: bool,
     pub(super) local_grant_count: u64,
+    /// Whether the cluster has turns, by its last reply.
+    pub(super) has_turns: bool,
 }
 
 /// The rest of a lock that was removed here, because the cluster now knows its claims by name.
@@ -77,6 +79,7 @@ impl Delegations {
             timers: BTreeSet::new(),
             is_draining: false,
             local_grant_count: 0,
+            has_turns: false,
         }
     }
 
@@ -238,6 +241,10 @@ impl Delegations {
     pub fn record_verdict(&mut self, now: Instant, name: &LockName, is_earned: bool) {
         self.earned
             .record_verdict(name, now, is_earned && self.is_enabled);
+    }
+
+    pub fn record_turns(&mut self, has_turns: bool) {
+        self.has_turns = has_turns;
     }
 
     /// A claim on this lock has ended after it held.

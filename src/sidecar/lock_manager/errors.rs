@@ -85,6 +85,7 @@ impl AppErrors {
         LockContention {
             lock,
             holder,
+            is_holder_waiting: false,
             waiters,
             retry_after: self.retries.for_held_lock(waiters),
             policy: None,
@@ -144,12 +145,13 @@ impl AppErrors {
             Refusal::Held {
                 lock,
                 holder,
-                holder_count: _,
+                holder_count,
                 waiter_count,
                 lease_left_ms,
             } => {
                 let lock = name_prefix.strip(&lock);
                 ClaimError::Held(LockContention {
+                    is_holder_waiting: holder_count == 0,
                     lease_left: lease_left_ms.map(|ms| Duration::from_millis(ms.into())),
                     ..self.contention(lock, Some(holder), waiter_count)
                 })

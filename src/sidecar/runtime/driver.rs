@@ -283,6 +283,7 @@ impl Driver {
             token_file: config.token_file,
         };
         let telemetry = SidecarTelemetry::new(
+            clock.now(),
             config.metrics,
             config.lock_manager.identity,
             config.lock_manager.name_prefix.clone(),

@@ -9,7 +9,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::views::contention::ReportedHold;
 use sidelock_telemetry::blame::{Hold, earlier_by};
-use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
+use sidelock_telemetry::contention::{BlamedClaim, ContentionTracker, FinishedWait};
 use sidelock_telemetry::names;
 use sidelock_telemetry::spans::long_waits;
 use sidelock_telemetry::spans::traces::SpanHandle;
@@ -27,27 +27,18 @@ struct UnreportedWait {
     sample: FinishedWait,
     blocker: Option<Hold>,
     span: SpanHandle,
-    span_length: Duration,
 }
 
 /// [`UnreportedWaits::finish`] ends the span.
 pub(super) fn start_long_wait_span(now: Instant, wait: &EndedWait) -> Option<SpanHandle> {
     let (trace_id, parent) = (&wait.trace.trace_id, wait.trace.traceparent.as_deref());
-    let span = long_waits::start_span(now, wait.waited, span_length(wait), trace_id, parent)?;
+    let span = long_waits::start_span(now, wait.waited, trace_id, parent)?;
     span.set_attribute(names::LOCK_NAME, wait.lock.to_string());
     span.set_attribute(names::LOCK_CLAIM_ID, wait.claim_id.to_string());
     span.set_attribute(names::LOCK_OWNER, wait.owner.to_string());
     span.set_attribute(names::LOCK_OUTCOME, wait.outcome);
     span.set_integer(names::LOCK_QUEUE_POSITION, wait.queue_entry.claims_ahead);
     Some(span)
-}
-
-/// One wait is one bar in a trace.
-fn span_length(wait: &EndedWait) -> Duration {
-    match wait.is_in_span {
-        true => Duration::ZERO,
-        false => wait.waited,
-    }
 }
 
 impl UnreportedWaits {
@@ -65,7 +56,6 @@ impl UnreportedWaits {
             sample,
             blocker,
             span,
-            span_length: span_length(wait),
         };
         if wait.queue_entry.is_reported || wait.is_local {
             return ended.end_span();
@@ -89,10 +79,7 @@ impl UnreportedWaits {
             return;
         };
         if let Some((_, hold)) = blocker.map(|it| Hold::from_report(now, *it)) {
-            let blocked_by = Some((
-                hold.claim.info.claim_id.as_str().into(),
-                wait.part_of(&hold),
-            ));
+            let blocked_by = Some(BlamedClaim::new(&hold, wait.part_of(&hold)));
             contention.correct_wait(
                 &wait.lock,
                 &wait.sample,
@@ -130,6 +117,6 @@ impl UnreportedWait {
         if let Some(hold) = &self.blocker {
             self.span.set_blocker(&hold.claim, Some(self.part_of(hold)));
         }
-        self.span.end_after(self.span_length);
+        self.span.end_after(self.sample.waited);
     }
 }

@@ -16,7 +16,7 @@ use sidelock_table::command::PolicySet;
 use sidelock_table::id::{ClaimId, LockName};
 use sidelock_table::team::Team;
 use sidelock_table::views::contention::{FailedAttempts, LocalWaits};
-use sidelock_telemetry::contention::{ContentionTracker, FinishedWait};
+use sidelock_telemetry::contention::{BlamedClaim, ContentionTracker, FinishedWait};
 use sidelock_telemetry::metrics::class_metrics::ClassEvent;
 use sidelock_telemetry::metrics::sidecar_metrics::SidecarMetrics;
 use sidelock_telemetry::metrics::wait_budgets::WaitBudgets;
@@ -79,15 +79,18 @@ impl TelemetryState {
 
 impl SidecarTelemetry {
     pub(crate) fn new(
+        now: Instant,
         metrics: Arc<SidecarMetrics>,
         identity: Arc<str>,
         name_prefix: NamePrefix,
     ) -> Self {
+        let mut state = TelemetryState::default();
+        state.contention.set_complete_since(Some(now));
         Self {
             metrics,
             identity,
             name_prefix,
-            state: Mutex::default(),
+            state: Mutex::new(state),
         }
     }
 
@@ -120,13 +123,15 @@ impl SidecarTelemetry {
 
     /// As [`Self::take_attempts`].
     pub(crate) fn take_local_waits(&self, now: Instant) -> Vec<LocalWaits> {
-        let waits = std::mem::take(&mut self.state.lock().local_waits).into_iter();
+        let mut state = self.state.lock();
+        let waits = std::mem::take(&mut state.local_waits).into_iter();
         let reports = waits.filter_map(|(lock, (longest, other_waits, other_wait_time))| {
             Some(LocalWaits {
                 lock: self.name_prefix.add(&lock).ok()?,
                 longest: longest.into_view(now),
                 other_waits,
                 other_wait_time,
+                waiters: state.contention.waiter_count(&lock),
             })
         });
         reports.collect()
@@ -235,9 +240,10 @@ impl SidecarTelemetry {
                 {
                     span.set_attribute(names::LOCK_RECALL, true);
                     let requested_by = requested_by.as_ref();
-                    span.add_link(requested_by.and_then(|claim| {
-                        traces::acquire_span(&claim.info.trace_id, claim.info.claim_id.as_str())
-                    }));
+                    span.add_link(
+                        requested_by
+                            .and_then(|claim| traces::wait_span(&claim.info.trace_id, claim.claim)),
+                    );
                 }
             }
             TelemetryEvent::ClusterReplied(took) => self.metrics.record_core_answer(took),
@@ -278,19 +284,18 @@ impl SidecarTelemetry {
             owner: wait.owner.as_str().into(),
             identity: Arc::clone(&self.identity),
             waited: wait.waited,
-            blocked_by: blame
-                .map(|it| (it.hold.claim.info.claim_id.as_str().into(), it.blocked_for)),
+            blocked_by: blame.map(|it| BlamedClaim::new(&it.hold, it.blocked_for)),
             trace_id: Arc::clone(&trace_id),
             ended_at: now,
         };
-        let other_lock = blame.and_then(|it| wait.other_locks.get(it.lock_index.checked_sub(1)?));
-        let lock = other_lock.unwrap_or(&wait.lock);
+        let counted = wait.queue_entry.counted_lock;
+        let lock = wait.lock_at(blame.map_or(counted, |it| it.lock_index));
         if wait.is_local {
             tracked.record_local_wait(lock, sample.clone());
         }
         tracked
             .contention
-            .record_dequeued(&wait.lock, wait.queue_entry.queued_at);
+            .record_dequeued(wait.lock_at(counted), wait.queue_entry.queued_at);
         tracked.contention.record_wait(now, lock, sample.clone());
         tracked.unreported.finish(wait, lock.clone(), sample, span);
         has_trace.then_some(trace_id)

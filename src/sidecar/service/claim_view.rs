@@ -88,6 +88,8 @@ pub struct QueueEntry {
     pub queued_at: Instant,
     /// Number of claims that were ahead.
     pub claims_ahead: u32,
+    /// The position of the lock, among the claim's, under which the claim counts as a waiter.
+    pub counted_lock: usize,
     /// Who has blocked the wait, once it is over.
     pub blame: Option<Box<Blame>>,
     /// Whether the leader's report on the wait had arrived by its end.

@@ -172,6 +172,8 @@ pub struct LockContention {
     pub lock: LockName,
     /// One of the holders, or the first waiting claim.
     pub holder: Option<Box<ClaimSummary>>,
+    /// Whether nobody holds the lock, and `holder` waits for it together with other locks.
+    pub is_holder_waiting: bool,
     /// The most that is left of the lease of a durable `holder`.
     pub lease_left: Option<Duration>,
     /// Who has blocked the wait, if there was one.

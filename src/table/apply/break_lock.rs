@@ -14,6 +14,7 @@ use crate::reply::BreakReply;
 use crate::state::apply_context::ApplyContext;
 use crate::state::lock_table::CLAIM_IS_LIVE;
 use crate::state::lock_table::{ClaimStage, HistoryEvent, StoredKey, Table};
+use sidelock_mutants::{self as mutants, Mutant};
 
 /// How many holders one command can take a lock from.
 const COMMAND_BREAKS_MAX: usize = 1_024;
@@ -67,16 +68,34 @@ impl Table {
         }
     }
 
-    /// Ends a claim that holds, although its app may still be working.
+    /// Ends a claim that holds, although its app may still be working. A turn's waiters leave the queue, as those of any delegation
+    /// do, because its sidecar may have served them. That sidecar requests the others again.
     pub(crate) fn force_release(
         &mut self,
         context: &mut ApplyContext,
         claim: ClaimRef,
         note: Arc<str>,
     ) {
+        let waiters = self.unreported_waiters(claim);
+        self.remove_by_force(context, claim, EndCause::Broken, note.clone());
+        for waiter in waiters {
+            if !mutants::is_active(Mutant::BrokenTurnKeepsWaiters) {
+                self.remove_by_force(context, waiter, EndCause::Cancelled, note.clone());
+            }
+        }
+    }
+
+    /// `recorded` is the cause in history.
+    fn remove_by_force(
+        &mut self,
+        context: &mut ApplyContext,
+        claim: ClaimRef,
+        recorded: EndCause,
+        note: Arc<str>,
+    ) {
         let details = EndDetails {
             note,
-            ..EndDetails::new(EndCause::Broken)
+            ..EndDetails::new(recorded)
         };
         let revision = self.end_claim(context, claim, details);
         context.effects.push(Effect::ClaimEnded {

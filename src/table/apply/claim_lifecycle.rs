@@ -15,6 +15,7 @@ use crate::id::{ClaimRef, LockName, Revision, Token};
 use crate::reply::{Grant, OperationReply, PreviousState, Refusal};
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, WaitReason};
+use crate::state::history_tier::HistoryTier;
 use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
 use crate::state::lock_table::{
     ClaimExtras, ClaimRecord, ClaimStage, HistoryEvent, Lock, LockDelay, OwnerClaim, OwnerKey,
@@ -174,7 +175,8 @@ impl Table {
             self.counters.last_arrival = position.arrival;
             self.recall_requests_before(context, &acquire.locks, position);
         }
-        let revision = self.record_event(context, claim_ref, HistoryEvent::Queued);
+        let tier = HistoryTier::of_waiting(claim_ref);
+        let revision = self.record_in_tier(context, claim_ref, (HistoryEvent::Queued, tier));
         for request in &acquire.locks {
             self.mark_changed(context, &request.name, revision);
             if wait_reason != WaitReason::Lock && request.mode.limit().is_some() {
@@ -289,6 +291,7 @@ impl Table {
             (self.claim_summary(claim_ref), end)
         });
         let is_reported = details.cause == EndCause::Released && !claim_ref.is_durable();
+        let tier = self.tier_of_end(context.time, claim_ref, details.cause, details.durations_ms);
         let is_unmeasured = details.durations_ms.is_none() && !is_reported;
         let unmeasured_hold = match &claim.stage {
             ClaimStage::Holding {
@@ -320,7 +323,7 @@ impl Table {
             },
         };
         let revision = if details.is_recorded {
-            self.record_event(context, claim_ref, event)
+            self.record_in_tier(context, claim_ref, (event, tier))
         } else {
             self.next_revision()
         };
@@ -559,7 +562,12 @@ impl Table {
         let event = HistoryEvent::Granted {
             tokens: tokens.clone(),
         };
-        let revision = self.record_event(context, claim_ref, event);
+        let was_queued = position.arrival <= self.counters.last_arrival;
+        let tier = match was_queued {
+            true => HistoryTier::of_waiting(claim_ref),
+            false => HistoryTier::Routine,
+        };
+        let revision = self.record_in_tier(context, claim_ref, (event, tier));
         context.budget.spend(requests.len());
         for (request, token) in requests.iter().zip(tokens.iter()) {
             let lock = self.lock_or_insert(&request.name);

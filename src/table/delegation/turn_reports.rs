@@ -77,8 +77,8 @@ impl Table {
         }
     }
 
-    /// An operator has broken the turn, but its sidecar has served this claim before it learned of that. The claim ends, whatever the
-    /// table has granted it since. History gets the token that the app has seen.
+    /// The sidecar has served this claim before it learned of a break, and the break has missed the claim, because reserved places
+    /// had moved it back. The claim ends, whatever the table has granted it since. History gets the token that the app has seen.
     fn end_after_break(
         &mut self,
         context: &mut ApplyContext,

@@ -2,13 +2,13 @@
 //! `docs/internals/protocol.md`.
 //!
 //! This is lock cohorting (Dice, Marathe and Shavit, 2012). A turn is as safe as any delegation, because it is one. Its waiters stay
-//! in the queue until the sidecar reports that it has served them, so a turn can end at any moment without costing anybody a place.
+//! in the queue until the sidecar reports that it has served them, so a turn can go back at any moment without costing anybody a place.
 
 use crate::apply::queue_scheduler::{OVERTAKES_MAX, rank_of};
 use crate::claim::{LockRequest, Mode};
 use crate::collections::lock_queue::{LockQueue, QueuePosition, QueuedClaim};
 use crate::command::Acquire;
-use crate::id::{ClaimRef, LockName, PRIORITY_MAX, Seq};
+use crate::id::{ClaimRef, LockName, PRIORITY_MAX, Seq, Token};
 use crate::reply::{DelegationGrant, Grant};
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, Recall};
@@ -168,6 +168,23 @@ impl Table {
             }
         }
         is_due && !mutants::is_active(Mutant::TurnDelaysPromotion)
+    }
+
+    /// The waiters that a turn may have served without a report so far: the next ones of its sidecar, one for each unused token.
+    pub(crate) fn unreported_waiters(&self, turn: ClaimRef) -> Vec<ClaimRef> {
+        let (Some(rank), Some(DelegationState::Granted { block, .. })) =
+            (self.turn_rank(turn), self.delegation_state(turn))
+        else {
+            return Vec::new();
+        };
+        let lock = self.lock(&self.claims[&turn].locks[0].name);
+        let lock = lock.expect("the turn holds it");
+        let is_unused = |token: &Token| Some(*token) > lock.newest_tokens.any;
+        let next = lock.queue.range(start_of(rank), start_of(rank + 1));
+        let next = next.take(TURN_WAITERS_MAX).map(|it| it.claim);
+        next.filter(|it| it.session == turn.session && self.position_for_turn(*it).is_some())
+            .take(block.tokens().filter(is_unused).count())
+            .collect()
     }
 
     /// Whether a holder is a turn that the waiters in this queue do not recall.

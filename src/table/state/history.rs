@@ -1,9 +1,10 @@
 //! The history of the lock table: one record for each change of a claim. When it is full, the team whose records are largest in
-//! sum loses the oldest record of its largest class.
+//! sum loses the oldest record of its largest ring.
 
 use std::sync::Arc;
 
 use super::history_rings::{ChunkKey, NO_CLASS, Removal};
+use super::history_tier::HistoryTier;
 use super::lock_table::{HistoryEvent, HistoryRecord, StoredKey, Table};
 use super::record_details::RecordDetails;
 use crate::apply::policy::policy_prefix;
@@ -106,9 +107,20 @@ impl Table {
         claim_ref: ClaimRef,
         event: HistoryEvent,
     ) -> Revision {
+        let tier = HistoryTier::of_event(&event);
+        self.record_in_tier(context, claim_ref, (event, tier))
+    }
+
+    /// As [`Self::record_event`], if the caller knows more about the claim than the event says.
+    pub(crate) fn record_in_tier(
+        &mut self,
+        context: &mut ApplyContext,
+        claim_ref: ClaimRef,
+        event: (HistoryEvent, HistoryTier),
+    ) -> Revision {
         let claim = self.claims.get(&claim_ref).expect(CLAIM_IS_LIVE);
         let (info, locks) = (claim.info.clone(), claim.locks.clone());
-        self.append_record(context, claim_ref, info, locks, event)
+        self.append_in_tier(context, claim_ref, info, locks, event)
     }
 
     /// Adds a record about any claim, live or not, and returns its revision.
@@ -120,6 +132,21 @@ impl Table {
         locks: Arc<[LockRequest]>,
         event: HistoryEvent,
     ) -> Revision {
+        let tier = HistoryTier::of_event(&event);
+        self.append_in_tier(context, claim_ref, info, locks, (event, tier))
+    }
+
+    fn append_in_tier(
+        &mut self,
+        context: &mut ApplyContext,
+        claim_ref: ClaimRef,
+        info: ClaimInfo,
+        locks: Arc<[LockRequest]>,
+        (event, mut tier): (HistoryEvent, HistoryTier),
+    ) -> Revision {
+        if !self.has(Feature::HistoryTiers) || mutants::is_active(Mutant::IncidentEvicted) {
+            tier = HistoryTier::Routine;
+        }
         let revision = self.next_revision();
         let record = HistoryRecord {
             log_index: context.log_index,
@@ -135,9 +162,10 @@ impl Table {
             team: self.team_of_claim(claim_ref),
         };
         let chunk = match self.has(Feature::Rings) {
-            true => self
-                .history_rings
-                .chunk_for(&record.team, self.class_of(&record), revision),
+            true => {
+                self.history_rings
+                    .chunk_for(&record.team, self.class_of(&record), tier, revision)
+            }
             false => ChunkKey::of_single_records(&record.team),
         };
         self.count_unstored(record.footprint());
@@ -261,7 +289,7 @@ impl Table {
     fn record_gap(&mut self, mut at: Revision, record: &HistoryRecord, removal: Removal) {
         let class = Team(removal.chunk.class);
         if class.has_prefix() {
-            if !removal.ends_ring {
+            if !removal.ends_class {
                 return self.widen_gap(class, at);
             }
             // The team takes the gap over, so that the classes with a gap are bounded like the rings.

@@ -1,4 +1,4 @@
-//! Divides each team's history into one ring for each class of locks, and each ring into the chunks that are stored.
+//! Divides each team's history into one ring for each class of locks and each tier, and each ring into the chunks that are stored.
 //!
 //! A ring grows at its end and shrinks at its start, so only its first and last chunks ever change. Both limits below are part
 //! of the table's rules: a change needs a new table version.
@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::history_tier::HistoryTier;
 use crate::id::Revision;
 use crate::team::Team;
 use sidelock_mutants::{self as mutants, Mutant};
 
-/// How many classes of one team have a ring of their own. Otherwise names such as `17/stock` would leave each class one record.
+/// How many classes of one team have rings of their own. Otherwise names such as `17/stock` would leave each class one record.
 const CLASSES_MAX: usize = 64;
 /// A chunk is full when the footprints of its records reach this sum: usually after some 80 records.
 const FULL_CHUNK_BYTES: u64 = 32 << 10;
@@ -27,6 +28,7 @@ pub struct ChunkKey {
     /// The prefix of all lock names in the ring. May be empty.
     pub class: Arc<str>,
     pub team: Team,
+    pub tier: HistoryTier,
 }
 
 impl ChunkKey {
@@ -36,6 +38,7 @@ impl ChunkKey {
             start: Revision(0),
             class: Arc::default(),
             team: team.clone(),
+            tier: HistoryTier::Routine,
         }
     }
 
@@ -44,9 +47,12 @@ impl ChunkKey {
     }
 }
 
-/// No team, ring or chunk is empty.
+/// No team, class or chunk is empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct HistoryRings(BTreeMap<Team, BTreeMap<Arc<str>, Ring>>);
+pub(crate) struct HistoryRings(BTreeMap<Team, BTreeMap<Arc<str>, ClassRings>>);
+
+/// By tier.
+type ClassRings = [Ring; HistoryTier::ALL.len()];
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Ring {
@@ -64,30 +70,37 @@ struct Chunk {
 pub(crate) struct Removal {
     pub(crate) chunk: ChunkKey,
     pub(crate) ends_chunk: bool,
-    pub(crate) ends_ring: bool,
+    pub(crate) ends_class: bool,
 }
 
 impl HistoryRings {
     /// The chunk for a new record. A new chunk starts at `at`.
-    pub(crate) fn chunk_for(&self, team: &Team, class: &str, at: Revision) -> ChunkKey {
+    pub(crate) fn chunk_for(
+        &self,
+        team: &Team,
+        class: &str,
+        tier: HistoryTier,
+        at: Revision,
+    ) -> ChunkKey {
         let no_rings = BTreeMap::new();
         let rings = self.0.get(team).unwrap_or(&no_rings);
         let has_room = rings.contains_key(class)
             || rings.len() - usize::from(rings.contains_key(NO_CLASS)) < CLASSES_MAX;
         let class = if has_room { class } else { NO_CLASS };
         let ring = rings.get_key_value(class);
-        let last = ring.and_then(|(_, ring)| ring.chunks.last_key_value());
+        let last = ring.and_then(|(_, it)| it[tier as usize].chunks.last_key_value());
         let open = last.filter(|(start, it)| **start != Revision(0) && it.bytes < FULL_CHUNK_BYTES);
         ChunkKey {
             start: open.map_or(at, |(start, _)| *start),
             class: ring.map_or_else(|| class.into(), |(class, _)| class.clone()),
             team: team.clone(),
+            tier,
         }
     }
 
     pub(crate) fn insert(&mut self, key: &ChunkKey, at: Revision, bytes: u64) {
         let rings = self.0.entry(key.team.clone()).or_default();
-        let ring = rings.entry(key.class.clone()).or_default();
+        let ring = &mut rings.entry(key.class.clone()).or_default()[key.tier as usize];
         let chunk = ring.chunks.entry(key.start).or_default();
         let index = chunk.records.partition_point(|other| *other < at);
         chunk.records.insert(index, at);
@@ -105,12 +118,16 @@ impl HistoryRings {
         bytes: u64,
     ) -> Option<Removal> {
         let rings = self.0.get_mut(team)?;
-        let mut candidates = rings.range::<str, _>((Bound::Unbounded, Bound::Included(name)));
-        let class = candidates
-            .rfind(|(class, ring)| name.starts_with(&***class) && ring.has_in_first_chunk(at))?
-            .0
-            .clone();
-        let ring = rings.get_mut(&class)?;
+        let candidates = rings.range::<str, _>((Bound::Unbounded, Bound::Included(name)));
+        let mut candidates = candidates
+            .rev()
+            .filter(|(class, _)| name.starts_with(&***class));
+        let (class, tier) = candidates.find_map(|(class, tiers)| {
+            let tier = tiers.iter().position(|it| it.has_in_first_chunk(at))?;
+            Some((class.clone(), HistoryTier::ALL[tier]))
+        })?;
+        let tiers = rings.get_mut(&class)?;
+        let ring = &mut tiers[tier as usize];
         let mut first = ring.chunks.first_entry()?;
         let (start, chunk) = (*first.key(), first.get_mut());
         chunk.records.remove(chunk.records.binary_search(&at).ok()?);
@@ -120,8 +137,8 @@ impl HistoryRings {
         if ends_chunk {
             first.remove();
         }
-        let ends_ring = ring.chunks.is_empty();
-        if ends_ring {
+        let ends_class = tiers.iter().all(|it| it.chunks.is_empty());
+        if ends_class {
             rings.remove(&class);
         }
         if rings.is_empty() {
@@ -129,9 +146,14 @@ impl HistoryRings {
         }
         let team = team.clone();
         Some(Removal {
-            chunk: ChunkKey { start, class, team },
+            chunk: ChunkKey {
+                start,
+                class,
+                team,
+                tier,
+            },
             ends_chunk,
-            ends_ring,
+            ends_class,
         })
     }
 
@@ -141,13 +163,19 @@ impl HistoryRings {
             let oldest = ring.records().next()?;
             Some((oldest <= recent, ring.weight(), Reverse(oldest)))
         };
-        let (_, _, Reverse(oldest)) = self.0.get(team)?.values().filter_map(rank).max()?;
+        let (_, _, Reverse(oldest)) = self
+            .0
+            .get(team)?
+            .values()
+            .flatten()
+            .filter_map(rank)
+            .max()?;
         Some(oldest)
     }
 
     /// In ascending order. `None` if the chunk does not exist.
     pub(crate) fn records(&self, key: &ChunkKey) -> Option<&VecDeque<Revision>> {
-        let ring = self.0.get(&key.team)?.get(&key.class)?;
+        let ring = &self.0.get(&key.team)?.get(&key.class)?[key.tier as usize];
         Some(&ring.chunks.get(&key.start)?.records)
     }
 
@@ -155,12 +183,15 @@ impl HistoryRings {
     pub(crate) fn chunk_keys(&self) -> Vec<ChunkKey> {
         let mut keys = Vec::new();
         for (team, rings) in &self.0 {
-            for (class, ring) in rings {
-                keys.extend(ring.chunks.keys().map(|start| ChunkKey {
-                    start: *start,
-                    class: class.clone(),
-                    team: team.clone(),
-                }));
+            for (class, tiers) in rings {
+                for (tier, ring) in HistoryTier::ALL.into_iter().zip(tiers) {
+                    keys.extend(ring.chunks.keys().map(|start| ChunkKey {
+                        start: *start,
+                        class: class.clone(),
+                        team: team.clone(),
+                        tier,
+                    }));
+                }
             }
         }
         keys.sort_unstable();
@@ -169,7 +200,7 @@ impl HistoryRings {
 
     /// Whether each ring has its records in ascending order, and none after `newest`.
     pub(crate) fn is_ordered_up_to(&self, newest: Revision) -> bool {
-        let mut rings = self.0.values().flat_map(BTreeMap::values);
+        let mut rings = self.0.values().flat_map(BTreeMap::values).flatten();
         rings.all(|ring| ring.records().chain([newest]).is_sorted())
     }
 }

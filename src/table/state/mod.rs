@@ -5,6 +5,7 @@ pub mod delegation_state;
 pub(crate) mod footprint;
 pub mod history;
 pub mod history_rings;
+pub mod history_tier;
 pub mod lock_table;
 pub mod record_details;
 mod stored_chunks;

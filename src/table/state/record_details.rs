@@ -1,4 +1,4 @@
-//! What a history record needs to be drawn on a timeline. No decision of the table depends on it.
+//! What a history record needs to be drawn on a timeline. No decision about a lock depends on it.
 
 /// When an event happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

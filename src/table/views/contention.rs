@@ -8,6 +8,8 @@ use crate::id::{ClaimId, LockName};
 
 /// How many locks one reply lists.
 pub const CONTENDED_LOCKS_MAX: usize = 100;
+/// While a queue moves under a delegation, its sidecar sends [`LocalWaits`] at least this often.
+pub const LOCAL_WAITS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The period that a query covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +32,14 @@ impl TimeWindow {
         }
     }
 
+    pub fn length(self) -> Duration {
+        Duration::from_mins(match self {
+            Self::Minute => 1,
+            Self::TenMinutes => 10,
+            Self::Hour => 60,
+        })
+    }
+
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|window| window.as_str() == word)
     }
@@ -39,6 +49,8 @@ impl TimeWindow {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentionView {
     pub window: TimeWindow,
+    /// The latest part of the window in which all waits were seen. `None` if a node of an earlier release has answered.
+    pub covers_ms: Option<u64>,
     /// The sums over all locks, including those that are not listed.
     pub totals: ContentionTotals,
     /// The locks with the longest total wait time, longest first.
@@ -81,6 +93,8 @@ pub struct ContendedLock {
     pub refused_tries: u64,
     /// How often the lock was recalled from a sidecar.
     pub recalls: u64,
+    /// The service, program, owner or sidecar that has caused most of the waiting. Empty if that is unknown.
+    pub blocker: Arc<str>,
     /// Some of the waits, newest first.
     pub samples: Vec<WaitSample>,
 }
@@ -95,6 +109,8 @@ pub struct WaitSample {
     pub wait_time: Duration,
     /// The claim to blame for the wait.
     pub blocked_by: Option<Arc<str>>,
+    /// The party of that claim, or empty.
+    pub blocker: Arc<str>,
     /// How much of the wait that claim's hold took.
     pub blocked_for: Duration,
     /// May be empty.
@@ -127,6 +143,8 @@ pub struct LocalWaits {
     pub other_waits: u64,
     /// The sum over the other waits.
     pub other_wait_time: Duration,
+    /// How many claims wait for the lock at the sidecar now.
+    pub waiters: u64,
 }
 
 /// What the leader knows of the cause of a wait. No decision depends on it, and it is never sent again.

@@ -162,6 +162,10 @@ pub struct LockExplanation {
     pub waiter_count: u32,
     /// The whole lock-delay in milliseconds, if the lock is closed because its holder died.
     pub lock_delay_ms: Option<u32>,
+    /// See [`Table::wait_chain`].
+    pub chain: Vec<WaitEdge>,
+    /// Whether `chain` goes on at a lock to which the reader has no right.
+    pub has_hidden_chain: bool,
     /// The last history records, newest first.
     pub history: Vec<HistoryView>,
     /// Set if no record was found, but those before this revision were not searched. Never leaves the node.
@@ -393,6 +397,8 @@ impl Table {
         LockExplanation {
             holders: holders.collect(),
             queue: queue.collect(),
+            chain: self.wait_chain(name),
+            has_hidden_chain: false,
             history,
             unsearched_before,
             name: lock.name,

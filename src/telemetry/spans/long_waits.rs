@@ -32,15 +32,13 @@ impl WaitRateLimit {
 }
 
 /// The span of a wait that ends now. Without a `traceparent`, it is a root in the trace `trace_id`, and its rate is limited.
-/// The span began `length` ago.
 pub fn start_span(
     now: Instant,
     waited: Duration,
-    length: Duration,
     trace_id: &str,
     traceparent: Option<&str>,
 ) -> Option<SpanHandle> {
-    let pending = PendingSpan::in_retrospect(length, trace_id, traceparent)?;
+    let pending = PendingSpan::in_retrospect(waited, trace_id, traceparent)?;
     let omitted = match traceparent {
         Some(_) => 0,
         None => {

@@ -1,7 +1,7 @@
 //! Creates spans for sampled requests and exports them over OTLP. Other requests get a span only for a long wait.
 //!
 //! The sampler decides once, when a request arrives, and all later spans follow that decision. The span ids of waiting and
-//! holding claims are computed from the trace id and the claim id. So each side can link to the span of the other one
+//! holding claims are computed from the trace id and the claim. So each side can link to the span of the other one
 //! without receiving its id.
 
 use std::sync::{Arc, OnceLock};
@@ -31,6 +31,7 @@ use crate::otlp::attribute_limits::AttributeLimits;
 use crate::otlp::otlp_config::Signal;
 use sidelock_platform::clock::system_time;
 use sidelock_table::claim::ClaimSummary;
+use sidelock_table::id::ClaimRef;
 
 /// All spans of Sidelock have this target. The exporting layer sends only these spans.
 const SPAN_TARGET: &str = "sidelock::trace";
@@ -251,8 +252,9 @@ impl SpanHandle {
         })))
     }
 
-    /// Ends the span with this length, whenever that is called.
+    /// Ends the span with this length, whenever that is called. Jaeger warns of a span without a length, so it gets a microsecond.
     pub fn end_after(self, length: Duration) {
+        let length = length.max(Duration::from_micros(1));
         if let Some(open) = &self.0 {
             open.context.span().end_with_timestamp(open.start + length);
         }
@@ -287,14 +289,13 @@ impl SpanHandle {
         }
         let info = &blocker.info;
         let app = info.app.as_deref();
+        let mut app_names = app.into_iter().flat_map(|it| [&*it.service, &*it.program]);
+        let service = app_names.find(|it| !it.is_empty());
         for (key, text) in [
             (names::LOCK_HOLDER_CLAIM_ID, info.claim_id.as_str()),
             (names::LOCK_HOLDER_IDENTITY, &blocker.identity),
             (names::LOCK_HOLDER_OWNER, info.owner.as_str()),
-            (
-                names::LOCK_HOLDER_SERVICE,
-                app.map_or("", |app| &app.service),
-            ),
+            (names::LOCK_HOLDER_SERVICE, service.unwrap_or_default()),
             (
                 names::LOCK_HOLDER_CALL_SITE,
                 app.map_or("", |app| &app.call_site),
@@ -357,9 +358,14 @@ fn limit_length(value: Value) -> Value {
     }
 }
 
-/// The span of a claim that is being decided or waits. Its id is computed, so that others can link to it.
-pub fn acquire_span(trace_id: &str, claim_id: &str) -> Option<SpanContext> {
-    derived_span("acquire", trace_id, claim_id)
+/// The span of a claim in the cluster's queue. Its id is computed, so that others can link to it. Not from the claim id, because
+/// an app can repeat its request, and a sidecar can queue a claim again.
+pub fn wait_span(trace_id: &str, claim: ClaimRef) -> Option<SpanContext> {
+    derived_span(
+        "wait",
+        trace_id,
+        &format!("{}/{}", claim.session.0, claim.seq.0),
+    )
 }
 
 /// The span of a claim that holds a lock. Its id is computed, so that others can link to it.
@@ -423,7 +429,7 @@ mod tests {
     fn span_ids_depend_on_kind_trace_and_claim() {
         let one = hold_span(TRACE, "c1").expect("a trace id");
         assert_eq!(hold_span(TRACE, "c1"), Some(one.clone()));
-        assert_ne!(acquire_span(TRACE, "c1"), Some(one.clone()));
+        assert_ne!(derived_span("wait", TRACE, "c1"), Some(one.clone()));
         assert_ne!(hold_span(TRACE, "c2"), Some(one));
         assert_eq!(hold_span("", "c1"), None);
     }

@@ -14,7 +14,7 @@ fields! {
         |field, word| require(field, TimeWindow::parse(&word));
 }
 
-convert_struct!(ContentionView <=> v1::Contention { totals: total, window, locks });
+convert_struct!(ContentionView <=> v1::Contention { totals: total, window, covers_ms, locks });
 
 convert_struct!(ContentionTotals <=> v1::ContentionTotals {
     wait_time: waited_us as micros,
@@ -37,6 +37,7 @@ convert_struct!(ContendedLock <=> v1::ContendedLock {
     handover_time: handover_us as micros,
     recalls,
     refused_tries,
+    blocker,
     samples,
 });
 
@@ -46,6 +47,7 @@ convert_struct!(WaitSample <=> v1::WaitSample {
     identity,
     wait_time: waited_us as micros,
     blocked_by,
+    blocker,
     blocked_for: blocked_us as micros,
     trace_id,
     ended_ago: ago_us as micros,
@@ -64,6 +66,7 @@ convert_struct!(LocalWaits <=> v1::LocalWaits {
     longest,
     other_waits,
     other_wait_time: other_waited_us as micros,
+    waiters,
 });
 convert_struct!(WaitReport <=> v1::WaitReport {
     claim_id,

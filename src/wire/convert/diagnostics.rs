@@ -134,6 +134,8 @@ convert_struct!(LockExplanation <=> v1::LockExplanation, after_encode = name_loc
     queue,
     waiter_count: waiters,
     lock_delay_ms,
+    chain,
+    has_hidden_chain,
     history;
     unsent unsearched_before
 });

@@ -380,3 +380,74 @@ async fn contention_includes_current_waits() {
         assert_eq!(lock["wait_max_ms"], lock["wait_ms"], "{seen}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_for_several_locks_counts_under_the_one_that_blocks_it() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let audit = json!({"lock": "shop", "app": {"service": "audit"}});
+    granted(&served, "audit", audit).await;
+    let refund = json!({"lock": "customer-0", "app": {"program": "refund.py"}});
+    granted(&served, "refund", refund).await;
+    for number in 0..3 {
+        let locks = json!([{"name": format!("customer-{number}")}, {"name": "shop"}]);
+        let body = json!({"locks": locks, "queue": true, "app": {"service": "transfer"}});
+        queued(&served, &format!("transfer-{number}"), body).await;
+    }
+    let waiting = async || {
+        let seen = current(|| get(served.addr, "/v1/contention?scope=cluster"))
+            .await
+            .json();
+        assert!(seen["covers_ms"].as_u64() > Some(0), "{seen}");
+        let items = seen["items"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .filter(|it| it["waiters"] != 0);
+        let mut items = Vec::from_iter(items.map(|it| {
+            format!("{} {} {}", it["lock"], it["waiters"], it["blocker"]).replace('"', "")
+        }));
+        items.sort();
+        items
+    };
+    assert_eq!(waiting().await, ["customer-0 1 refund.py", "shop 2 audit"]);
+    served.send("DELETE", "/v1/claims/refund", "").await;
+    assert_eq!(waiting().await, ["shop 3 audit"]);
+
+    let refusal = put(&served, "try", json!({"lock": "customer-1"}))
+        .await
+        .json();
+    assert_eq!(
+        (&refusal["code"], &refusal["holder"]["waiting"]),
+        (&json!("lock-held"), &json!(true))
+    );
+    let detail = refusal["detail"].as_str().expect("a text");
+    assert!(
+        detail.contains("transfer on test waits ahead of you") && !detail.contains("held by"),
+        "{detail}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_explanation_follows_the_waits_of_the_holder() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    granted(&served, "c", json!({"lock": "stock", "owner": "restock"})).await;
+    granted(&served, "b", json!({"lock": "orders", "owner": "shipping"})).await;
+    queued(
+        &served,
+        "b-2",
+        json!({"lock": "stock", "owner": "shipping", "queue": true}),
+    )
+    .await;
+    assert_eq!(
+        both(&cluster, &served, "/v1/locks/orders/why").await["chain"][0]["blocker"]["claim_id"],
+        "c"
+    );
+    let why = get(served.addr, "/v1/locks/orders/why").await.json();
+    let ending = "; shipping (b-2) itself waits for stock, held by restock (c) on test";
+    assert!(
+        why["why"].as_str().expect("a sentence").ends_with(ending),
+        "{why}"
+    );
+}

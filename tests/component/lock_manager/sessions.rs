@@ -352,6 +352,7 @@ fn an_operation_with_an_unknown_outcome_is_sent_again() {
         seq,
         reply: None,
         earns_delegation: false,
+        has_turns: true,
     }];
     bench.receive(IncomingFrame {
         operation_responses: replies,
@@ -477,6 +478,7 @@ fn a_release_succeeds_if_the_session_is_lost() {
             seq,
             reply,
             earns_delegation: false,
+            has_turns: true,
         }],
         ..IncomingFrame::default()
     });

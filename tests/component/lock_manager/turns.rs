@@ -248,17 +248,39 @@ fn a_read_a_nested_claim_or_a_long_hold_ends_a_turn_but_not_its_holder() {
     }
 }
 
+/// Without the four first requests.
+fn requested_again(bench: &mut Bench) -> Vec<String> {
+    bench.send();
+    let requests = bench.operations.iter().filter_map(|(_, it)| match it {
+        Operation::Acquire(it) => Some(it.info.claim_id.to_string()),
+        _ => None,
+    });
+    requests.skip(4).collect()
+}
+
 #[test]
-fn a_forced_break_ends_the_holder_of_a_turn_and_leaves_its_waiters_queued() {
+fn a_waiter_that_the_cluster_no_longer_lists_is_requested_again() {
+    let (mut bench, _) = queued();
+    bench.disconnect();
+    bench.revision += 1;
+    bench.connect();
+    bench.attach(&[]);
+    assert_eq!(requested_again(&mut bench), ["0", "1", "2", "3"]);
+}
+
+#[test]
+fn a_forced_break_ends_the_holder_of_a_turn_and_its_waiters_are_requested_again() {
     let (mut bench, seqs) = queued();
     start_turn(&mut bench, &seqs);
     bench.release("0");
-    bench.event(Effect::ClaimEnded {
-        claim: claim_ref(seqs[0]),
-        revision: Revision(bench.revision + 1),
-        cause: EndCause::Broken,
-        cycle: Vec::new(),
-    });
+    for seq in seqs {
+        bench.event(Effect::ClaimEnded {
+            claim: claim_ref(seq),
+            revision: Revision(bench.revision + 1),
+            cause: EndCause::Broken,
+            cycle: Vec::new(),
+        });
+    }
     assert_eq!(state(&mut bench, "1"), ClaimState::Revoked);
-    assert_eq!(state(&mut bench, "2"), ClaimState::Queued);
+    assert_eq!(requested_again(&mut bench), ["2", "3"]);
 }

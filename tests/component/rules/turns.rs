@@ -308,29 +308,50 @@ fn a_turn_outlasts_the_cancellation_of_its_first_claim() {
     );
 }
 
-#[test]
-fn a_waiter_that_was_served_in_a_broken_turn_keeps_no_later_grant() {
-    let mut lock = Popular::new(NEWEST);
-    let waiters = lock.join(&[0, 0, 1]);
-    let turn = lock.start().expect("a turn");
+fn force(lock: &mut Popular) -> Vec<Effect> {
     let (_, effects) = lock.test.apply(Command::Break(BreakLock {
         lock: name("a"),
         reason: "stuck".into(),
         force: true,
         operator: "admin".into(),
     }));
-    assert_eq!(grants(&effects), [waiters[1]]);
+    effects
+}
+
+#[test]
+fn a_forced_break_takes_the_unreported_waiters_of_a_turn_out_of_the_queue() {
+    let mut lock = Popular::new(NEWEST);
+    let waiters = lock.join(&[0, 0, 0, 0, 1, 0]);
+    let turn = lock.start().expect("a turn");
+    lock.hand_over(&turn, waiters[1], tokens(turn.block)[0]);
+    let effects = force(&mut lock);
+    let ended = effects.iter().filter_map(|it| match it {
+        Effect::ClaimEnded { claim, .. } => Some(*claim),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(ended), [waiters[0], waiters[2], waiters[3]]);
+    assert_eq!(grants(&effects), [waiters[4]]);
+    assert_eq!(grants(&lock.release(waiters[4], false).1), [waiters[5]]);
+}
+
+#[test]
+fn a_served_waiter_that_a_break_has_missed_keeps_no_later_grant() {
+    let mut lock = Popular::new(NEWEST);
+    lock.join(&[0, 0]);
+    let turn = lock.start().expect("a turn");
+    let waiters = lock.join(&[0, 1]);
+    assert_eq!(grants(&force(&mut lock)), [waiters[0]]);
     let token = tokens(turn.block)[0];
     assert_eq!(
-        grants(&lock.hand_over(&turn, waiters[1], token)),
-        [waiters[2]]
+        grants(&lock.hand_over(&turn, waiters[0], token)),
+        [waiters[1]]
     );
     assert_eq!(lock.test.verify("a", token.get()), (false, false));
     let granted = HistoryEvent::Granted {
         tokens: [token].into(),
     };
     let mut history = lock.test.table.history();
-    assert!(history.any(|(_, it)| it.claim == waiters[1] && it.event == granted));
+    assert!(history.any(|(_, it)| it.claim == waiters[0] && it.event == granted));
 }
 
 #[test]

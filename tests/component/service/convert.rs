@@ -599,10 +599,20 @@ fn lock_explanation() -> impl Strategy<Value = LockExplanation> {
         prop::collection::vec(waiter, 0..3),
         any::<(u32, u32, Option<u32>)>(),
         prop::collection::vec(history_view(), 0..3),
+        (cycle(), any::<bool>()),
     )
         .prop_map(
-            |(name, holders, queue, (holder_count, waiters, lock_delay_ms), history)| {
+            |(
+                name,
+                holders,
+                queue,
+                (holder_count, waiters, lock_delay_ms),
+                history,
+                (chain, has_hidden_chain),
+            )| {
                 LockExplanation {
+                    chain: chain.to_vec(),
+                    has_hidden_chain,
                     unsearched_before: None,
                     name,
                     holders,

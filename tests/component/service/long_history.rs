@@ -159,3 +159,23 @@ fn the_deadlocks_of_a_team_are_found_behind_those_of_another() {
     let cycles = read_all_parts(ListDeadlockCycles::new(20), &source, &quiet).deadlocks;
     assert_eq!(Vec::from_iter(cycles.iter().map(|it| it.count())), [2]);
 }
+
+#[test]
+fn a_chain_of_waits_ends_before_a_lock_that_the_reader_may_not_see() {
+    let (mut test, sessions) = LargeTable::with_sessions(4);
+    let all = ["prod/a", "prod/b", "staging/c", "prod/d"].map(|it| locks(it, 1, Mode::Exclusive));
+    for (session, lock) in sessions.iter().zip(&all) {
+        test.granted(*session, waits(lock).of("job"));
+    }
+    for (session, lock) in sessions.iter().zip(&all[1..]) {
+        test.queued(*session, waits(lock).of("job"));
+    }
+    let (query, source) = (
+        ExplainLock::new(all[0][0].name.clone()),
+        Untimed(test.table),
+    );
+    for (prefix, expected) in [("", (3, false)), ("prod/", (1, true))] {
+        let why = query.run(&source, &NameFilter::new([prefix]));
+        assert_eq!((why.chain.len(), why.has_hidden_chain), expected);
+    }
+}

@@ -94,10 +94,10 @@ def who_waits_links_to_who_holds(story):
 
 def who_holds_links_to_whom_it_is_asked_back_for(story):
     holder, waiter = story.recall
-    hold, acquire = story.one(holder, SIDECAR, "lock.hold"), story.one(waiter, SIDECAR, "lock.acquire")
+    hold, wait = story.one(holder, SIDECAR, "lock.hold"), story.one(waiter, CORE, "lock.wait")
     if hold["attributes"].get("lock.recall") is not True:
         return f"the hold does not say that it was asked for: {hold['attributes']}"
-    return None if links(hold, acquire) else f"the hold links to {hold['links']}, not to {acquire['trace'], acquire['id']}"
+    return None if links(hold, wait) else f"the hold links to {hold['links']}, not to {wait['trace'], wait['id']}"
 
 
 def the_wait_says_what_it_was(story):

@@ -66,7 +66,7 @@ NOT_UNDER_QUOTA = Difference(
 LOCAL_WAITS = Difference(
     ["delegated"], ["contention"],
     "When claims wait for a delegated lock within one sidecar, and not in a turn,"
-    " `GET /v1/contention?scope=cluster` shows each"
+    " `GET /v1/contention?scope=cluster` shows their number, and each"
     " wait a few seconds after it has ended. It counts the holds only once they appear in the"
     " [history](../operate/monitoring.md#who-held-this-lock-last-night).")
 LOCAL_RELEASE = Difference(

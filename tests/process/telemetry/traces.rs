@@ -209,10 +209,7 @@ fn check_contended(holder: &Trace, waiter: &Trace) {
         .find("sidelock-core", "lock.wait")
         .expect("a wait in the core");
     assert!(links_to(wait, hold));
-    assert_eq!(
-        wait.start_time_unix_nano, wait.end_time_unix_nano,
-        "one wait is one bar"
-    );
+    assert_eq!(wait.end_time_unix_nano - wait.start_time_unix_nano, 1_000);
     assert!(text(&acquire.attributes, names::LOCK_HOLDER_DURATION).is_some());
     assert_eq!(text(&acquire.attributes, "busy_ns"), None);
     let attribute = |span: &Span, name: &str| text(&span.attributes, name).unwrap_or_default();
@@ -344,19 +341,19 @@ async fn a_recalled_hold_links_to_the_waiting_claim() {
     assert_eq!(waiter.0, 201);
     processes.release(&two, "waits").await;
     processes.finish().await;
-    let (hold, acquire) = collector
-        .until("the hold and the claim", |collector| {
+    let (hold, wait) = collector
+        .until("the hold and the wait", |collector| {
             let (holder, waiter) = (Trace::of(collector, HOLDER), Trace::of(collector, WAITER));
             let hold = holder.find("sidelock-sidecar", "lock.hold")?.clone();
-            let acquire = waiter.find("sidelock-sidecar", "lock.acquire")?.clone();
-            Some((hold, acquire))
+            let wait = waiter.find("sidelock-core", "lock.wait")?.clone();
+            Some((hold, wait))
         })
         .await;
     assert_eq!(
         text(&hold.attributes, names::LOCK_RECALL).as_deref(),
         Some("true")
     );
-    assert!(links_to(&hold, &acquire), "{hold:#?} {acquire:#?}");
+    assert!(links_to(&hold, &wait), "{hold:#?} {wait:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,6 +13,8 @@ from pykit import ROOT, Sidecar, clean_environment, run
 from pykit.production import OTHER_TEAM, TEAM, Credentials, ProductionCluster
 from record import Json, Period, Record
 
+HISTORY_RECORDS = 2000
+
 
 class Explanation(NamedTuple):
     """The output of `sidelock locks why`, at a time when the lock did not change."""
@@ -23,6 +25,17 @@ class Explanation(NamedTuple):
     text: str
 
 
+class Look(NamedTuple):
+    """What the views have shown while a holder hung, before any read of its lock."""
+
+    lock: str
+    holder: str  # the service
+    waiters: int
+    contention: Json
+    contention_text: str
+    ranking: Json
+
+
 @dataclasses.dataclass
 class Team:
     name: str
@@ -31,6 +44,8 @@ class Team:
     fast: list[App]  # one in each pod
     record: Record = dataclasses.field(default_factory=Record)
     explanations: list[Explanation] = dataclasses.field(default_factory=list)
+    looks: list[Look] = dataclasses.field(default_factory=list)
+    ranking_command: list[str] = dataclasses.field(default_factory=list)
 
     def run(self, *arguments: str, pod: Sidecar | None = None) -> str:
         """Runs a command of `sidelock` in a pod."""
@@ -47,7 +62,8 @@ class Deployment(contextlib.ExitStack):
         self.callback(self.collector.shutdown)
         env = clean_environment(OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=self.collector.url, OTEL_BSP_SCHEDULE_DELAY="200")
         credentials = Credentials(binary, f"{directory}/tls")
-        self.cluster = self.enter_context(ProductionCluster(binary, directory, credentials, flags=["--table-quota=256Mi"], env=env))
+        flags = ["--table-quota=256Mi", f"--history-records={HISTORY_RECORDS}"]
+        self.cluster = self.enter_context(ProductionCluster(binary, directory, credentials, flags=flags, env=env))
         python, node = [sys.executable, "-B", f"{PROGRAMS}/app.py"], bundle("app.ts", directory)
         self.ranking_command = bundle("ranking.mjs", directory)
         self.teams = [
@@ -68,4 +84,4 @@ class Deployment(contextlib.ExitStack):
         for (service, command), pod in zip(services.items(), [pods[0], *pods], strict=True):
             apps.append(App(f"{team}-{service}", pod, command))
             self.callback(apps[-1].kill)
-        return Team(team, pods, apps[0], apps[1:])
+        return Team(team, pods, apps[0], apps[1:], ranking_command=self.ranking_command)

@@ -1,14 +1,15 @@
 """The steps from which workload.py builds the story of one lock. Each step waits for its effect."""
 
 import functools
+import json
 import math
 import random
 import time
 
 import pykit
 from apps import App
-from deployment import Explanation, Team
-from record import LONG_WAIT, Claim
+from deployment import Explanation, Look, Team
+from record import LONG_WAIT, Claim, Json
 
 PATIENT_MS = 300_000  # longer than any scene
 
@@ -123,6 +124,21 @@ class Scene:
         while self._queue:
             holder = self.hand_over(holder)
         self.release(holder)
+
+    def contention_at_cluster(self) -> Json:
+        items = self.team.pods[-1].read("/v1/contention?scope=cluster&limit=100")["items"]
+        return next((it for it in items if it["lock"] == self.lock), {})
+
+    def look(self, holder: Claim) -> None:
+        """Uses only the views that take no delegation back."""
+        waiters = len(self._queue)
+        contention = pykit.wait_for(f"the waiters for {self.lock} at the cluster", self.contention_at_cluster, lambda it: it.get("waiters") == waiters)
+        ranking = json.loads(pykit.run(*self.team.ranking_command, self.team.pods[-1].url, self.lock).stdout)[self.lock]
+        self.team.looks.append(Look(self.lock, holder.service, waiters, contention, self.team.run("contention", "--limit=100"), ranking))
+
+    def has_held_long(self, claim: Claim) -> bool:
+        """A busy machine can make any hold so long that its delegation goes back."""
+        return claim.ended - claim.asked >= LONG_WAIT
 
     def ask_why(self) -> None:
         began, command = time.monotonic(), ("locks", "why", self.lock)

@@ -5,7 +5,8 @@ import contextlib
 import time
 from typing import Any
 
-from deployment import Deployment
+from checks.incidents import BUSY_LOCK
+from deployment import HISTORY_RECORDS, Deployment
 from record import Claim
 from scene import PATIENT_MS, Scene
 
@@ -96,16 +97,33 @@ def catalog(scene: Scene) -> None:
 
 
 def carts(scene: Scene) -> None:
-    """Two services of one pod wait for each other under its delegation, so the cluster sees no queue."""
+    """Two services of one pod wait for each other under its delegation, until the slow one hangs."""
     neighbour = scene.team.fast[0]
     first = scene.take_delegated(neighbour)
-    waiters = [scene.enqueue(app) for app in [scene.team.slow] + [neighbour] * scene.random.randint(3, 6)]
+    for app in [scene.team.slow] + [neighbour] * scene.random.randint(3, 6):
+        scene.enqueue(app)
     impatient = scene.enqueue(neighbour, 1200)
     slow = scene.hand_over(first)
+    assert slow.is_local or scene.has_held_long(first), "the slow service does not hold under the delegation"
     scene.work_long(slow)
     scene.expect("wait-timeout", impatient)
+    scene.look(slow)
     scene.drain(slow)
-    assert all(it.is_local for it in waiters), "the waiters were not served under the delegation"
+
+
+def baskets(scene: Scene) -> None:
+    """A queue moves under a delegation, so only its sidecar can report its length."""
+    neighbour = scene.team.fast[0]
+    holders = [scene.take_delegated(neighbour)]
+    for app in (scene.team.slow, neighbour):
+        scene.enqueue(app)
+    while not scene.contention_at_cluster().get("waiters"):
+        assert len(holders) < 12, "the cluster does not show the queue"
+        scene.enqueue(neighbour)
+        time.sleep(0.5)
+        holders.append(scene.hand_over(holders[-1]))
+    assert holders[-1].is_local or any(map(scene.has_held_long, holders)), "the waiters were not served under the delegation"
+    scene.drain(holders[-1])
 
 
 def stock(scene: Scene) -> None:
@@ -114,7 +132,7 @@ def stock(scene: Scene) -> None:
     first = scene.take_delegated(neighbour)
     scene.enqueue(scene.team.slow)
     slow = scene.hand_over(first)
-    assert slow.is_local, "the slow service does not hold under the delegation"
+    assert slow.is_local or scene.has_held_long(first), "the slow service does not hold under the delegation"
     for app in others * 2:
         scene.enqueue(app)
     scene.expect("wait-timeout", scene.enqueue(scene.random.choice(others), 3000))
@@ -149,11 +167,24 @@ def overruns(scene: Scene) -> None:
 def contend(deployment: Deployment, seed: int) -> None:
     """The second team uses the same names for its locks."""
     first, second = deployment.teams
-    plays = [(first, it) for it in (traffic, hourly, overruns, orders, pipelines, batches, timeouts, catalog, carts, stock, counters)]
+    plays = [(first, it) for it in (traffic, hourly, overruns, orders, pipelines, batches, timeouts, catalog, carts, baskets, stock, counters)]
     plays += [(second, pipelines), (second, carts)]
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         for running in [pool.submit(play, Scene(team, play.__name__, seed)) for team, play in plays]:
             running.result()
+
+
+def use_quiet_locks(deployment: Deployment) -> None:
+    """Fills the history with claims for which nobody waits, in the class of a lock that had an incident."""
+    pod = deployment.teams[0].pods[0]
+
+    def use(number: int) -> None:
+        path = f"/v1/claims/quiet-{number}"
+        assert pod.call("PUT", path, {"lock": f"{BUSY_LOCK.partition('/')[0]}/quiet-{number}", "wait_ms": PATIENT_MS})[0] == 201
+        assert pod.call("DELETE", path)[0] < 300
+
+    with concurrent.futures.ThreadPoolExecutor(16) as pool:
+        list(pool.map(use, range(HISTORY_RECORDS)))
 
 
 def suffer_stall(deployment: Deployment, seed: int) -> None:

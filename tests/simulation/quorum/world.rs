@@ -328,13 +328,6 @@ impl World {
         self.model
             .breaks
             .end_unanswered(now, self.connections.all_served_since());
-        let unreported =
-            self.newest_table(|it| leftovers::served_in_broken_turns(now, &self.model, it));
-        for number in unreported.into_iter().flatten() {
-            if now <= leftovers::deadline(&self.model[number], &self.connections) {
-                self.model.reopen(number);
-            }
-        }
         self.model.expire(now, |claim| {
             let is_due = leftovers::deadline(claim, &self.connections) < now
                 || leftovers::is_given_back(claim, &self.pods[claim.pod].manager);

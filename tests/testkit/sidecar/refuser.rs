@@ -92,6 +92,7 @@ impl ClusterScope for Refuser {
     fn contention(&self, window: TimeWindow, _most: usize) -> ContentionView {
         ContentionView {
             window,
+            covers_ms: Some(0),
             totals: ContentionTotals::default(),
             locks: Vec::new(),
         }

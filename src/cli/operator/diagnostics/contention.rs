@@ -8,6 +8,8 @@ use crate::cli::layout::Row;
 use crate::cli::operator::lock_requests::RequestArgs;
 use crate::cli::print;
 use crate::config::limits::{CONTENDED_DEFAULT, CONTENDED_MAX};
+use crate::table::duration::millis;
+use crate::table::views::contention::TimeWindow;
 use crate::views::contention::ContendedLockBody;
 
 /// Below this total, hand-overs are not worth a hint.
@@ -50,7 +52,11 @@ pub async fn run(args: Args) -> CommandResult {
     if request.prints_json() {
         return print::json(&report);
     }
-    let code = report.print_table(lock_row, &format!("no contention in the last {window}"))?;
+    let (empty, gap) = describe_coverage(report.covers_ms(), &window, &scope);
+    let code = report.print_table(lock_row, &empty)?;
+    if let Some(gap) = gap {
+        print::note(&gap);
+    }
     for hint in report
         .items()?
         .iter()
@@ -59,6 +65,38 @@ pub async fn run(args: Args) -> CommandResult {
         print::note(&hint);
     }
     Ok(code)
+}
+
+/// The line for a report without locks, and a note if the figures do not cover the whole window.
+fn describe_coverage(
+    covers_ms: Option<u64>,
+    window: &str,
+    scope: &str,
+) -> (String, Option<String>) {
+    let window_ms = TimeWindow::parse(window).map(|it| millis(it.length()));
+    let (empty, reason) = match covers_ms.filter(|it| Some(*it) < window_ms) {
+        None => return (format!("no contention in the last {window}"), None),
+        Some(0) if scope != "pod" => (
+            "contention is unknown".to_owned(),
+            "only the leader counts waits, and none has answered".to_owned(),
+        ),
+        covered => {
+            let time = print::format_millis(covered);
+            let start = if scope == "pod" {
+                "the sidecar started"
+            } else {
+                "the leader was elected"
+            };
+            (
+                format!("no contention in the last {time}"),
+                format!("the figures cover only the last {time}, since {start}"),
+            )
+        }
+    };
+    (
+        empty,
+        Some(format!("{reason}; `sidelock history` has earlier waits")),
+    )
 }
 
 /// Grouping can help only if several claims of one pod wait.
@@ -83,12 +121,28 @@ fn lock_row(item: ContendedLockBody) -> Row {
         ("REFUSED", item.refused_tries.to_string()),
         ("HOLDS", item.holds.to_string()),
         ("HELD", print::format_millis(Some(item.hold_ms))),
+        ("BLOCKER", print::optional(item.blocker)),
     ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_report_names_only_the_time_that_it_covers() {
+        let describe = |covers_ms| describe_coverage(covers_ms, "10m", "cluster");
+        for whole in [None, Some(600_000)] {
+            assert_eq!(
+                describe(whole),
+                ("no contention in the last 10m".into(), None)
+            );
+        }
+        let (empty, note) = describe(Some(12_000));
+        assert!(empty.starts_with("no contention in the last 12"), "{empty}");
+        assert!(note.unwrap().contains("since the leader was elected"));
+        assert_eq!(describe(Some(0)).0, "contention is unknown");
+    }
 
     #[test]
     fn grouping_is_suggested_if_hand_overs_take_most_of_a_busy_locks_time() {

@@ -16,6 +16,9 @@ use crate::cli::print;
 use crate::views::fleet::directory::MISSING_FIELD;
 use crate::views::freshness::FreshnessBody;
 
+/// The time that a report covers. Of several clusters, the least counts.
+const COVERS_FIELD: &str = "covers_ms";
+
 /// The body of a response as it came, so that `--json` also prints the fields of later releases.
 #[derive(Serialize, Deserialize)]
 pub struct Report {
@@ -53,6 +56,10 @@ impl Report {
     pub fn keep_top<K: Ord>(&mut self, limit: u32, key: impl Fn(&Value) -> K) {
         self.items.sort_by_cached_key(|item| Reverse(key(item)));
         self.items.truncate(limit as usize);
+    }
+
+    pub fn covers_ms(&self) -> Option<u64> {
+        self.other_fields[COVERS_FIELD].as_u64()
     }
 
     pub fn items<'a, T: Deserialize<'a>>(&'a self) -> Result<Vec<InCluster<'a, T>>, Failure> {
@@ -97,6 +104,13 @@ async fn fetch_from_clusters(node: &Client, path: &str) -> Result<Value, Failure
         }
     }
     let mut fields: Map<String, Value> = parse(&all)?;
+    if let Some(least) = parts
+        .iter()
+        .filter_map(|(_, it)| it[COVERS_FIELD].as_u64())
+        .min()
+    {
+        fields.insert(COVERS_FIELD.into(), least.into());
+    }
     fields.remove(MISSING_FIELD);
     fields.append(&mut parse(&json!(freshness))?);
     Ok(fields.into())

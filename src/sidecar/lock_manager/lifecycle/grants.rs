@@ -30,7 +30,10 @@ impl Step<'_> {
     pub fn enter_queued_phase(&mut self, key: ClaimKey, report: QueueReport) {
         let claims_ahead = report.claims_ahead;
         let is_first = self.claims.is(key, |it| it.queue_entry.is_none());
-        if !self.claims.queue(self.now, key, report) {
+        let joint = self.claims.get(key).filter(|it| it.request.locks.len() > 1);
+        let held = joint.and_then(|it| self.blockers.holder(key, &it.request.locks));
+        let counted = held.map_or(0, |(index, _)| index);
+        if !self.claims.queue(self.now, key, report, counted) {
             return;
         }
         self.claims
@@ -40,7 +43,7 @@ impl Step<'_> {
         };
         self.blockers.add_waiter(key, &claim.request.locks);
         if is_first && !claim.request.is_candidate() {
-            let lock = &claim.request.locks[0].name;
+            let lock = &claim.request.locks[counted].name;
             self.telemetry
                 .record(|| TelemetryEvent::ClaimQueued(lock.clone()));
         }

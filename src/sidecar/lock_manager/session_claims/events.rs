@@ -53,9 +53,11 @@ impl Step<'_> {
             (Effect::Delegated(it), _) => {
                 self.handle_cluster_grant(seq, it.grant, Some(it.block))?
             }
-            (Effect::ClaimEnded { cause, cycle, .. }, Some(lock)) => {
-                self.handle_revocation(lock, cause, &cycle);
-            }
+            (Effect::ClaimEnded { cause, cycle, .. }, Some(lock)) => match cause {
+                // Either the delegation, or a request that has waited in a broken turn.
+                EndCause::Broken => self.handle_missing_lock(lock),
+                _ => self.handle_revocation(lock, cause, &cycle),
+            },
             (
                 Effect::ClaimEnded {
                     revision,
@@ -66,7 +68,9 @@ impl Step<'_> {
                 None,
             ) => {
                 let key = self.claims.claim_if_newer(seq, revision)?;
-                self.handle_ended_by_cluster(key, cause, &cycle);
+                if cause != EndCause::Broken || !self.requeue_after_break(key) {
+                    self.handle_ended_by_cluster(key, cause, &cycle);
+                }
             }
             (Effect::BreakRequested { .. }, Some(lock)) => self.handle_lock_break_request(lock),
             (Effect::BreakRequested { revision, .. }, None) => {

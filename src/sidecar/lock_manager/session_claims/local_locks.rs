@@ -25,6 +25,9 @@ impl Step<'_> {
         match action {
             LockAction::Request(lock) => self.request_again(lock),
             LockAction::Grant { key, token, facts } => {
+                if self.claims.is(key, |it| it.queue_entry.is_some()) {
+                    self.session.report_soon(self.now);
+                }
                 self.claims.note_local_grant(self.now, key, facts);
                 self.grant_claim(key, vec![token]);
             }
@@ -187,7 +190,7 @@ impl Step<'_> {
     }
 
     /// Moves a claim from the wait queue here to its place in the cluster's queue.
-    fn request_by_name(&mut self, key: ClaimKey, reserved_by: Option<Seq>) {
+    pub fn request_by_name(&mut self, key: ClaimKey, reserved_by: Option<Seq>) {
         let target = RequestTarget::Claim(key);
         if !self.claims.is(key, Claim::is_requested) {
             self.claims

@@ -89,7 +89,9 @@ impl Step<'_> {
                 self.claims.change_placement(key, Placement::mark_missing)
             }
             Some(ClaimPhase::Queued(_)) => {
-                self.handle_ended_by_cluster(key, EndCause::Deadlock, &[]);
+                if !self.requeue_after_break(key) {
+                    self.handle_ended_by_cluster(key, EndCause::Deadlock, &[]);
+                }
             }
             Some(ClaimPhase::Withheld { .. } | ClaimPhase::Held { .. }) => {
                 self.handle_ended_by_cluster(key, EndCause::Broken, &[]);
@@ -98,14 +100,19 @@ impl Step<'_> {
         }
     }
 
+    /// The cluster does not know a delegation any more, or the request for it.
+    pub fn handle_missing_lock(&mut self, lock: LocalLockId) {
+        for key in self.delegations.handle_missing(lock) {
+            self.claims.unplace(key);
+            self.handle_ended_by_cluster(key, EndCause::Broken, &[]);
+        }
+    }
+
     fn reconcile_local_lock(&mut self, lock: LocalLockId, seq: Seq, snapshot: &SessionSnapshot) {
         let Some(listed) = find_listed(snapshot, seq) else {
             // If the cluster has not applied the request yet, it is sent again.
             if seq <= snapshot.last_seq {
-                for key in self.delegations.handle_missing(lock) {
-                    self.claims.unplace(key);
-                    self.handle_ended_by_cluster(key, EndCause::Broken, &[]);
-                }
+                self.handle_missing_lock(lock);
             }
             return;
         };

@@ -91,7 +91,7 @@ impl Step<'_> {
         }
         let waited_ms = millis(self.now.since(claim.requested_at));
         let mode = claim.request.locks[0].mode;
-        let token = self.delegations.grant_in_turn(lock, key, mode)?;
+        let token = self.delegations.grant_in_turn(self.now, lock, key, mode)?;
         self.report_turn(
             lock,
             Some(ServedWaiter {
@@ -121,6 +121,22 @@ impl Step<'_> {
             self.claims.note_local_grant(self.now, key, facts);
         }
         self.handle_grant(key, vec![token]);
+    }
+
+    /// A forced break takes the waiters of a turn out of the cluster's queue. Returns whether the claim may be one of them; it is then
+    /// requested again. If it was a deadlock's victim instead, the cluster finds that deadlock again.
+    pub fn requeue_after_break(&mut self, key: ClaimKey) -> bool {
+        let may_be_in_turn = |it: &Claim| it.is_waiting() && it.placement.accepts_turn();
+        if !self.claims.is(key, may_be_in_turn) {
+            return false;
+        }
+        if self.claims.is(key, Claim::is_withdrawing) {
+            self.finish_withdrawal(key);
+        } else {
+            self.claims.withdraw_request(key);
+            self.request_by_name(key, None);
+        }
+        true
     }
 
     /// The cluster has kept a turn whose first claim was cancelled. Ends it, unless it is in use.

@@ -10,7 +10,7 @@ from record import total
 
 def compare(deployment: Deployment, team: Team, check: Comparison) -> None:
     record = team.record
-    rankings = json.loads(run(*deployment.ranking_command, team.pods[-1].url, "", *record.locks()).stdout)
+    rankings = json.loads(run(*team.ranking_command, team.pods[-1].url, "", *record.locks()).stdout)
     for prefix, shown in rankings.items():
         subject, locks = f"{team.name}/{prefix}", [prefix] if prefix else record.locks()
         caused = {name: total(record.caused_by(name, it) for it in locks) for name in {*shown, *(it.service for it in record.claims)}}

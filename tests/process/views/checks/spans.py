@@ -19,6 +19,7 @@ def compare(deployment: Deployment, team: Team, check: Comparison) -> None:
             if span.name in ("lock.acquire", "lock.long_wait", "lock.wait") and claim.has_waited:
                 _compare_wait(record, claim, span, check)
                 _compare_blocker(record, claim, span, received, check)
+        check.equal("each span has its own id", claim, len({it.span_id for it in spans}), len(spans))
         noise = {name for it in spans for name in it.attributes} & {"busy_ns", "idle_ns"}
         check.holds("no attribute is always zero", claim, not noise, noise)
     of_apps = {claim.trace_id for it in deployment.teams for claim in it.record.claims}
@@ -64,8 +65,8 @@ def _compare_outcome(claim: Claim, span: Span, check: Comparison) -> None:
 def _compare_wait(record: Record, claim: Claim, span: Span, check: Comparison) -> None:
     waited = record.wait(claim).length
     check.within(f"{span.name} has the time waited", claim, span.attributes.get("lock.wait.duration"), waited)
-    is_bar = span.name == "lock.acquire" or not claim.is_sampled
-    check.within("one wait is one bar", f"{span.name} of {claim}", span.seconds, waited if is_bar else Range(0, 0))
+    check.holds("no span has the length zero", f"{span.name} of {claim}", span.seconds > 0, span.seconds)
+    check.within(f"{span.name} has its length", claim, span.seconds, Range(0, 1e-5) if span.name == "lock.wait" else waited)
 
 
 def _compare_blocker(record: Record, claim: Claim, span: Span, received: dict[str, list[Span]], check: Comparison) -> None:

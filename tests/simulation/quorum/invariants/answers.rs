@@ -256,8 +256,7 @@ impl Fact {
                 if is_absent(claim) || has_other_token {
                     return Some(claim);
                 }
-                let known = claim.token_on(lock).filter(|_| !claim.may_get_second_token);
-                successor(claim, token.or(known)?)
+                successor(claim, token.or(claim.token_on(lock))?)
             }
             Self::HasValue(number, value) => {
                 Some(&model[*number]).filter(|it| !it.may_have_value(at, value.as_ref()))

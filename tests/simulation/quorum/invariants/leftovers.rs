@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use sidelock::sidecar::lock_manager::state::LockManager;
 use sidelock::table::Table;
-use sidelock::table::state::lock_table::ClaimStage;
 
 use super::turn_order::may_be_served;
 use crate::connections::Connections;
@@ -42,25 +41,6 @@ fn longest_stay(claim: &ModelClaim) -> Duration {
     let leases = 1 + u32::from(claim.tokens.is_empty());
     let session = Duration::from_millis(TTL_MS) * u32::from(claim.has_lost_pod);
     claim.longest_ttl * leases + claim.min_hold + session
-}
-
-/// The released claims that a turn has served without the table's knowledge, and that a forced break has cut off from their
-/// report. The table has them until that report arrives, for which [`deadline`] applies.
-pub fn served_in_broken_turns(now: u64, model: &Model, table: &Table) -> Vec<ClaimNumber> {
-    let claims = table.sessions().flat_map(|(id, _)| table.claims_of(id));
-    let unreported = claims.filter_map(|(name, record)| {
-        let number = ClaimNumber::of(&record.info)?;
-        let claim = &model[number];
-        let is_unknown_grant = match &record.stage {
-            ClaimStage::Waiting { accepts_turn, .. } => {
-                *accepts_turn && !may_be_served(table, name)
-            }
-            ClaimStage::Holding { tokens, .. } => tokens.first() > claim.tokens.first(),
-        };
-        let is_released = !claim.tokens.is_empty() && !claim.may_exist(now);
-        (is_unknown_grant && is_released && model.breaks.may_have_forced(claim)).then_some(number)
-    });
-    unreported.collect()
 }
 
 /// A delegation keeps the name of its first claim. The claims under it are checked when an app reads the lock.

@@ -55,13 +55,6 @@ impl Breaks {
         }
     }
 
-    /// Whether a forced break of the claim's lock may have been applied after its request.
-    pub fn may_have_forced(&self, claim: &ModelClaim) -> bool {
-        let is_hit =
-            |it: &Break| it.ended_at >= claim.requested_at && claim.mode_on(&it.lock).is_some();
-        self.0.iter().any(|it| it.is_forced && is_hit(it))
-    }
-
     /// Records the earlier breaks that can still hit a new claim.
     pub(super) fn expose(&self, claim: &mut ModelClaim) {
         let now = claim.requested_at;

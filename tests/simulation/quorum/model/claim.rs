@@ -85,8 +85,6 @@ pub struct ModelClaim {
     /// Whether an operator's break may hit the claim, and whether that would cut its safe time short.
     pub may_be_broken: bool,
     pub may_lose_safe_time: bool,
-    /// After a forced break of its turn, the table may grant the claim again, with a token that no app sees.
-    pub may_get_second_token: bool,
     pub longest_ttl: Duration,
     pub min_hold: Duration,
     values: Vec<Value>,
@@ -117,7 +115,6 @@ impl ModelClaim {
             gone_at: NEVER,
             unknown_from: NEVER,
             may_be_broken: false,
-            may_get_second_token: false,
             may_lose_safe_time: false,
             longest_ttl: request.ttl,
             min_hold: request.min_hold,

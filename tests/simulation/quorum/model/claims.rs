@@ -153,15 +153,6 @@ impl Model {
         });
     }
 
-    /// A claim that was gone may exist again, until [`Self::expire`] finds it due.
-    pub fn reopen(&mut self, number: ClaimNumber) {
-        let claim = &mut self.claims[number.0];
-        (claim.gone_at, claim.may_get_second_token) = (NEVER, true);
-        if !self.live.contains(&number) {
-            self.live.push(number);
-        }
-    }
-
     /// The next process of a sidecar may have to request its waiters again. If the pod is replaced, its apps end too.
     pub fn record_restart(&mut self, now: u64, pod: usize, is_replaced: bool) {
         for number in &self.live {

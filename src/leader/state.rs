@@ -199,7 +199,6 @@ impl Leader {
                     |name: &LockName| lacks_hint && self.delegation_pauses.contains(name);
                 let rule = &mut self.delegation_rule;
                 entry.earned = rule.review(now, table, &mut entry.commands, is_paused);
-                entry.has_turns = table.has(Feature::Turns);
                 NextEntry::Propose(entry)
             }
             None => NextEntry::Wait(self.sweeper.next_step_at()),

@@ -218,8 +218,6 @@ mutants! {
     TurnIgnoresPriorities by "rules only_a_higher_priority_recalls_a_turn",
     /// Uneventful claims push an incident out of the history.
     IncidentEvicted by "rules an_incident_outlasts_any_number_of_uneventful_claims",
-    /// A sidecar keeps a delegation, and so hides its waiters, while a holder hangs.
-    HungHolderHidden by "lock_manager a_long_hold_with_waiters_gives_its_delegation_back",
     /// A forced break leaves the claims in the queue that a turn has served.
     BrokenTurnKeepsWaiters by "rules a_forced_break_takes_the_unreported_waiters_of_a_turn_out_of_the_queue",
     /// A turn overtakes a lower priority more often than single grants could.

@@ -12,7 +12,7 @@ use sidelock_table::duration::millis;
 use sidelock_table::id::LockName;
 use sidelock_table::team::Team;
 use sidelock_table::views::contention::{
-    CONTENDED_LOCKS_MAX, ContentionView, LocalWaits, TimeWindow, WaitSample,
+    CONTENDED_LOCKS_MAX, ContentionView, LocalQueue, LocalWaits, TimeWindow, WaitSample,
 };
 use sidelock_table::views::name_filter::NameFilter;
 
@@ -27,6 +27,15 @@ pub struct ContentionTracker {
     waiters: BTreeMap<LockName, CurrentWaiters>,
     /// Since when the tracker sees all waits. `None` while it does not, as on a follower.
     complete_since: Option<Instant>,
+}
+
+/// The oldest hold of a lock, as the cluster sees it.
+pub struct PresentHold {
+    /// See [`crate::blame::party_name`].
+    pub party: String,
+    pub length: Duration,
+    /// Whether claims can wait for it outside the cluster's queue.
+    pub is_delegation: bool,
 }
 
 /// The claims that wait for one lock now.
@@ -90,7 +99,7 @@ impl ContentionTracker {
         self.complete_since = since;
     }
 
-    pub fn waiter_count(&self, lock: &LockName) -> u64 {
+    fn waiter_count(&self, lock: &LockName) -> u64 {
         self.waiters.get(lock).map_or(0, |it| it.count.into())
     }
 
@@ -150,7 +159,16 @@ impl ContentionTracker {
         self.update_windows(now, |interval| {
             interval.record_wait(&waits.lock, &longest);
             interval.record_shorter_waits(&waits.lock, &longest, count, sum);
-            interval.record_local_waiters(now, &waits.lock, waits.waiters);
+        });
+    }
+
+    /// Replaces the last report on this lock. A faulty sidecar cannot make a sum overflow.
+    pub fn record_local_queue(&mut self, now: Instant, team: &Team, mut queue: LocalQueue) {
+        queue.waiters = queue.waiters.min(u32::MAX.into());
+        queue.wait_time = queue.wait_time.min(Duration::from_secs(u32::MAX.into()));
+        let queue = Arc::new(queue);
+        self.update_windows(now, |interval| {
+            interval.record_local_queue(now, team, &queue)
         });
     }
 
@@ -210,15 +228,14 @@ impl ContentionTracker {
         self.report_of(now, window, limit, &NameFilter::all(), |_| None)
     }
 
-    /// As [`Self::report`]. Unless all locks are visible, the totals are those of the visible locks that had contention. The
-    /// party that `holder_of` a lock returns is blamed for the waits that are not over.
+    /// As [`Self::report`]. Unless all locks are visible, the totals are those of the visible locks that had contention.
     pub fn report_of(
         &mut self,
         now: Instant,
         window: TimeWindow,
         limit: usize,
         visible: &NameFilter,
-        holder_of: impl Fn(&LockName) -> Option<Arc<str>>,
+        holder_of: impl Fn(&LockName) -> Option<PresentHold>,
     ) -> ContentionView {
         let index = TimeWindow::ALL.iter().position(|one| *one == window);
         let index = index.expect("`ALL` contains every window");
@@ -230,6 +247,13 @@ impl ContentionTracker {
             let stats = locks.entry(lock.clone()).or_default();
             stats.add_waiters(count, wait_time, waiting.longest_wait(now));
         }
+        for (lock, stats) in &mut locks {
+            let is_delegated = || holder_of(lock).is_some_and(|it| it.is_delegation);
+            if let Some(queue) = stats.add_local_queue(now, is_delegated) {
+                totals.wait_time += queue.wait_time;
+                totals.waits += queue.waiters;
+            }
+        }
         if !visible.covers("") {
             locks.retain(|name, _| visible.contains(name));
             totals = LockStats::totals(locks.values());
@@ -239,9 +263,14 @@ impl ContentionTracker {
         locks.truncate(limit.min(CONTENDED_LOCKS_MAX));
         let locks = locks.into_iter().map(|(name, mut stats)| {
             if let Some(waiting) = self.waiters.get(&name)
-                && let Some(party) = holder_of(&name)
+                && let Some(hold) = holder_of(&name)
             {
-                stats.blame(&party, waiting.total_wait(now));
+                stats.blame_holder(
+                    &hold.party,
+                    hold.length,
+                    waiting.count.into(),
+                    waiting.total_wait(now),
+                );
             }
             let waiters = self.waiter_count(&name);
             stats.into_view(name, waiters, now)
@@ -318,6 +347,72 @@ mod tests {
             );
             assert_eq!((stats.waits, stats.refused_tries), (1, 2));
         }
+    }
+
+    fn held_by(
+        party: &str,
+        seconds: u64,
+        is_delegation: bool,
+    ) -> impl Fn(&LockName) -> Option<PresentHold> {
+        move |_| {
+            Some(PresentHold {
+                party: party.to_owned(),
+                length: Duration::from_secs(seconds),
+                is_delegation,
+            })
+        }
+    }
+
+    #[test]
+    fn a_reported_queue_counts_while_it_is_fresh_and_its_lock_is_delegated() {
+        let mut tracker = ContentionTracker::default();
+        let queue = LocalQueue {
+            lock: lock_name("a"),
+            holder: None,
+            held_for: Duration::ZERO,
+            waiters: 5,
+            wait_time: Duration::from_secs(10),
+            longest_wait: Duration::from_secs(3),
+        };
+        tracker.record_local_queue(at_seconds(0), &Team::default(), queue);
+        for (now, is_delegation, expected) in [(4, true, 5), (4, false, 0), (5, true, 0)] {
+            let holder_of = held_by("pod", 9, is_delegation);
+            let report = tracker.report_of(
+                at_seconds(now),
+                TimeWindow::Minute,
+                1,
+                &NameFilter::all(),
+                holder_of,
+            );
+            assert_eq!(
+                [report.locks[0].waiters, report.totals.waits],
+                [expected; 2]
+            );
+        }
+    }
+
+    #[test]
+    fn a_new_holder_is_not_blamed_for_the_waits_behind_the_last_one() {
+        let (mut tracker, lock, now) =
+            (ContentionTracker::default(), lock_name("a"), at_seconds(30));
+        for _ in 0..5 {
+            tracker.record_queued(at_seconds(0), &lock);
+        }
+        let mut granted = finished_wait(30_000, now).into_view(now);
+        (granted.blocked_by, granted.blocker) = (Some("c".into()), "culprit".into());
+        tracker.record_wait(
+            now,
+            &lock,
+            FinishedWait::from_view(now, Team::default(), granted),
+        );
+        let report = tracker.report_of(
+            now,
+            TimeWindow::Minute,
+            1,
+            &NameFilter::all(),
+            held_by("next", 1, false),
+        );
+        assert_eq!(&*report.locks[0].blocker, "culprit");
     }
 
     #[test]

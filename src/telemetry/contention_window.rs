@@ -16,7 +16,7 @@ use sidelock_table::collections::shares::Shares;
 use sidelock_table::id::LockName;
 use sidelock_table::team::Team;
 use sidelock_table::views::contention::{
-    ContendedLock, ContentionTotals, LOCAL_WAITS_INTERVAL, TimeWindow, WaitSample,
+    ContendedLock, ContentionTotals, LOCAL_QUEUE_INTERVAL, LocalQueue, TimeWindow, WaitSample,
 };
 
 /// Most locks in one interval.
@@ -27,8 +27,8 @@ const SAMPLES_MAX: usize = 4;
 const SAMPLES_REPORTED: usize = 20;
 /// Most parties whose blame is counted for one lock.
 const BLOCKERS_MAX: usize = 4;
-/// How long a sidecar's count of its waiters stands. The next report comes one hold and one interval later at most.
-const REPORT_LIFETIME: Duration = LOCAL_WAITS_INTERVAL.saturating_mul(2);
+/// How long a sidecar's report on its queue stands, unless a new one replaces it.
+const REPORT_LIFETIME: Duration = LOCAL_QUEUE_INTERVAL.saturating_mul(3);
 
 /// A wait that has ended, with or without a grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -213,11 +213,19 @@ impl Interval {
         }
     }
 
-    /// Notes how many claims wait at a sidecar, for a lock whose wait was just recorded.
-    pub(super) fn record_local_waiters(&mut self, now: Instant, lock: &LockName, waiters: u64) {
-        if let Some(stats) = self.locks.get_mut(lock) {
-            stats.local_waiters = (now, waiters);
-            stats.peak_waiters = stats.peak_waiters.max(waiters);
+    pub(super) fn record_local_queue(
+        &mut self,
+        now: Instant,
+        team: &Team,
+        queue: &Arc<LocalQueue>,
+    ) {
+        let stats = match queue.waiters {
+            0 => self.locks.get_mut(&queue.lock),
+            _ => self.stats_for(team, &queue.lock, queue.wait_time),
+        };
+        if let Some(stats) = stats {
+            stats.local_queue = Some((now, Arc::clone(queue)));
+            stats.peak_waiters = stats.peak_waiters.max(queue.waiters);
         }
     }
 
@@ -362,8 +370,8 @@ pub(super) struct LockStats {
     pub(super) refused_tries: u64,
     /// The waiting time that each party has caused. When it is full, a new party replaces the least one.
     blockers: Vec<(Arc<str>, Duration)>,
-    /// A sidecar's last count of its waiters, with the time of that report.
-    local_waiters: (Instant, u64),
+    /// The last report of the sidecar to which the lock was delegated, and when it came.
+    local_queue: Option<(Instant, Arc<LocalQueue>)>,
     /// Newest first.
     samples: VecDeque<FinishedWait>,
 }
@@ -389,7 +397,7 @@ impl LockStats {
         self.peak_waiters = self.peak_waiters.max(count);
     }
 
-    pub(super) fn blame(&mut self, party: &Arc<str>, time: Duration) {
+    fn blame(&mut self, party: &Arc<str>, time: Duration) {
         if let Some((_, sum)) = self.blockers.iter_mut().find(|it| it.0 == *party) {
             *sum += time;
         } else if !party.is_empty() {
@@ -405,11 +413,50 @@ impl LockStats {
         }
     }
 
+    /// Adds the claims that wait at a sidecar, or forgets an outdated report. `is_delegated` is asked only if there is a report.
+    pub(super) fn add_local_queue(
+        &mut self,
+        now: Instant,
+        is_delegated: impl FnOnce() -> bool,
+    ) -> Option<Arc<LocalQueue>> {
+        let (at, queue) = self.local_queue.take()?;
+        if queue.waiters == 0 || now.since(at) >= REPORT_LIFETIME || !is_delegated() {
+            return None;
+        }
+        self.add_waiters(queue.waiters, queue.wait_time, queue.longest_wait);
+        if let Some(holder) = &queue.holder {
+            self.blame_holder(
+                party_name(holder),
+                queue.held_for,
+                queue.waiters,
+                queue.wait_time,
+            );
+        }
+        self.local_queue = Some((at, Arc::clone(&queue)));
+        Some(queue)
+    }
+
+    /// Blames a present holder for waits that are not over, as far as its hold can have taken them.
+    pub(super) fn blame_holder(
+        &mut self,
+        party: &str,
+        held_for: Duration,
+        waiters: u64,
+        wait_time: Duration,
+    ) {
+        let most = held_for.saturating_mul(u32::try_from(waiters).unwrap_or(u32::MAX));
+        self.blame(&party.into(), wait_time.min(most));
+    }
+
+    /// `other` is of an earlier interval.
     fn add(&mut self, other: &Self) {
         for (party, time) in &other.blockers {
             self.blame(party, *time);
         }
-        self.local_waiters = self.local_waiters.max(other.local_waiters);
+        self.local_queue = self
+            .local_queue
+            .take()
+            .or_else(|| other.local_queue.clone());
         self.wait_time += other.wait_time;
         self.overcount += other.overcount;
         self.waits += other.waits;
@@ -425,13 +472,9 @@ impl LockStats {
             .extend(other.samples.iter().take(room).cloned());
     }
 
-    /// `waiters` is the number of claims that wait now. A sidecar's count may include them.
+    /// `waiters` is the number of claims that wait now. Call [`Self::add_local_queue`] first.
     pub(super) fn into_view(self, name: LockName, waiters: u64, now: Instant) -> ContendedLock {
-        let (reported_at, reported) = self.local_waiters;
-        let waiters = match now.since(reported_at) < REPORT_LIFETIME {
-            true => waiters.max(reported),
-            false => waiters,
-        };
+        let local_queue = self.local_queue.map(|(_, it)| Arc::unwrap_or_clone(it));
         let blocker = self.blockers.into_iter().max_by_key(|(_, time)| *time);
         let samples = self.samples.into_iter();
         ContendedLock {
@@ -440,7 +483,8 @@ impl LockStats {
             overcount: self.overcount,
             waits: self.waits,
             longest_wait: self.longest_wait,
-            waiters,
+            waiters: waiters + local_queue.as_ref().map_or(0, |it| it.waiters),
+            local_queue,
             peak_waiters: self.peak_waiters,
             holds: self.holds,
             hold_time: self.hold_time,

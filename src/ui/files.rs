@@ -50,6 +50,7 @@ const FILES: &[(&str, &str, &[u8])] = files![
     "timeline/feed.js" JS,
     "timeline/spans.js" JS,
     "timeline/lanes.js" JS,
+    "timeline/local-queues.js" JS,
     "timeline/coverage.js" JS,
     "timeline/labels.js" JS,
     "timeline/chart.js" JS,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::freshness::{Freshness, FreshnessBody};
+use super::waits::ClaimSummaryBody;
 use sidelock_table::duration::millis;
 use sidelock_table::views::contention::{ContendedLock, ContentionView, WaitSample};
 
@@ -87,8 +88,7 @@ pub struct ContendedLockBody<'a> {
     pub waits: u64,
     /// The longest wait so far.
     pub wait_max_ms: u64,
-    /// The number of claims that wait now. For a delegated lock, this is the count that its sidecar has reported within the last
-    /// 4 seconds.
+    /// The number of claims that wait now. Those that wait for a delegated lock within its sidecar appear within 2 seconds.
     pub waiters: u64,
     /// The largest number of claims that waited at the same time.
     pub waiters_max: u64,
@@ -114,8 +114,28 @@ pub struct ContendedLockBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, example = "billing")]
     pub blocker: Option<&'a str>,
+    /// The claims that wait within the sidecar to which the lock is delegated, by that sidecar's last report. The other fields
+    /// include them. Only with the scope `cluster`.
+    #[serde(borrow, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub local_queue: Option<LocalQueueBody<'a>>,
     /// Some of the waits, newest first; at most 20.
     pub samples: Vec<WaitSampleBody<'a>>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = LocalQueue)]
+pub struct LocalQueueBody<'a> {
+    /// The oldest claim that holds the lock; absent if there is none.
+    #[serde(borrow, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub holder: Option<ClaimSummaryBody<'a>>,
+    /// How long that claim has held the lock.
+    pub held_ms: u64,
+    /// The number of claims that wait.
+    pub waiters: u64,
+    /// The total time that they have waited so far.
+    pub wait_ms: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -181,6 +201,12 @@ impl<'a> From<&'a ContendedLock> for ContendedLockBody<'a> {
             refused_tries: lock.refused_tries,
             overcount_ms: millis(lock.overcount),
             blocker: Some(&*lock.blocker).filter(|it| !it.is_empty()),
+            local_queue: lock.local_queue.as_ref().map(|it| LocalQueueBody {
+                holder: it.holder.as_ref().map(ClaimSummaryBody::from),
+                held_ms: millis(it.held_for),
+                waiters: it.waiters,
+                wait_ms: millis(it.wait_time),
+            }),
             samples: lock.samples.iter().map(WaitSampleBody::from).collect(),
         }
     }

@@ -7,8 +7,9 @@ use super::history::HistoryItemBody;
 use super::lease::describe_lease;
 use sidelock_config::duration::HumanDuration;
 use sidelock_table::claim::WaitEdge;
-use sidelock_table::id::ClaimId;
+use sidelock_table::id::{ClaimId, Revision};
 use sidelock_table::views::diagnostics::{HolderDetails, LockExplanation, WaiterDetails};
+use sidelock_table::views::wait_chain::CHAIN_EDGES_MAX;
 
 /// Number of claims or locks that a sentence names. The others are only counted.
 const NAMED_MAX: usize = 3;
@@ -28,6 +29,9 @@ pub fn describe_lock(view: &LockExplanation) -> String {
         clauses.push(format!(
             "{name} itself waits for a lock that you may not see"
         ));
+    }
+    if let Some(last) = view.chain.get(CHAIN_EDGES_MAX - 1) {
+        clauses.push(format!("the chain may go on: ask about {}", last.lock));
     }
     clauses.join("; ")
 }
@@ -55,10 +59,15 @@ fn describe_state(view: &LockExplanation) -> String {
         return format!("closed for a lock-delay of {delay} after its holder died; {queue}");
     }
     match view.history.first() {
-        None => format!("free, without history; {queue}"),
+        None if view.dropped_up_to == Revision(0) => format!("free, without history; {queue}"),
+        None => format!("free; {queue}; its records may have been dropped"),
         Some(last) => {
+            let label = match last.revision > view.dropped_up_to {
+                true => "last",
+                false => "later records may have been dropped; last kept",
+            };
             let last = HistoryItemBody::from(last).summary_of(&name_of(&last.record.info));
-            format!("free; {queue}; last: {last}")
+            format!("free; {queue}; {label}: {last}")
         }
     }
 }
@@ -259,9 +268,23 @@ mod tests {
             lock_delay_ms: None,
             chain: Vec::new(),
             has_hidden_chain: false,
+            dropped_up_to: Revision(0),
             history: Vec::new(),
             unsearched_before: None,
         }
+    }
+
+    #[test]
+    fn a_lock_whose_records_may_be_dropped_is_not_called_unused() {
+        let dropped_up_to = Revision(9);
+        let text = describe_lock(&LockExplanation {
+            dropped_up_to,
+            ..view(Vec::new())
+        });
+        assert_eq!(
+            text,
+            "free; nobody waits; its records may have been dropped"
+        );
     }
 
     #[test]

@@ -219,7 +219,7 @@ impl ClusterHistory {
         if page.dropped_up_to.is_some() && !std::mem::replace(&mut self.is_gap_noted, true) {
             let of = self.source.name().map(|name| format!(" of cluster {name}"));
             print::note(&format!(
-                "earlier records may be missing: the history{} was full, and has dropped some",
+                "records may be missing: the history{} was full, and has dropped some",
                 of.unwrap_or_default()
             ));
         }

@@ -54,7 +54,6 @@ pub struct ProposedEntry {
     receivers: Vec<ReplyTo>,
     /// See [`EntryContents::earned`].
     earned: BTreeSet<ClaimRef>,
-    has_turns: bool,
     /// Its span is recorded only if one of the operations is traced.
     pub local: Arc<LocalProposal>,
     pub started: Instant,
@@ -82,7 +81,6 @@ impl ProposedEntry {
             commands: contents.commands,
             receivers: contents.receivers,
             earned: contents.earned,
-            has_turns: contents.has_turns,
             started,
         }
     }
@@ -186,7 +184,6 @@ impl ReplyTo {
                 telemetry.record_reply(pending.kind, pending.claim, &reply);
                 let mut reply = convert::encode_operation_reply(pending.claim.seq, &reply);
                 reply.delegation_unearned = !entry.earned.contains(&pending.claim);
-                reply.has_turns = entry.has_turns;
                 pending.outbox.push_reply(pending.claim.session, reply);
             }
             (Self::Renewal(..) | Self::Operation(_), other) => {

@@ -12,7 +12,7 @@ use crate::entries::effect_dispatcher::EffectDispatcher;
 use crate::entries::watchers::ChangeWatch;
 use crate::raft::group::{RaftGroup, ReadError};
 use crate::reports::attempt_log::first_number_at;
-use crate::reports::present_holders::oldest_holder_party;
+use crate::reports::present_holders::present_hold;
 use sidelock_config::limits::NODE_LONG_POLL_MAX;
 use sidelock_leader::requests::delegations::{Resolution, UnresolvedDelegation};
 use sidelock_leader::requests::wait::{Wait, WaitEnd, Watched};
@@ -446,7 +446,7 @@ impl QuerySource for TableReader {
         let now = self.0.clock.now();
         // No entry can be applied during a report. The table's lock shows that to Raft's thread, which must not wait.
         self.read(|table| {
-            let holder_of = |lock: &LockName| oldest_holder_party(table, lock);
+            let holder_of = |lock: &LockName| present_hold(table, lock, |at| self.min_age(at));
             let telemetry = self.0.dispatcher.telemetry();
             telemetry.with_contention(|it| it.report_of(now, window, limit, visible, holder_of))
         })

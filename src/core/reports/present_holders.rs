@@ -1,12 +1,13 @@
 //! Finds the claims that keep a waiter from its locks at present.
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use sidelock_table::Table;
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::collections::holders::Holder;
-use sidelock_table::id::{ClaimRef, LockName};
+use sidelock_table::id::{ClaimRef, LockName, Revision};
 use sidelock_telemetry::blame::party_name;
+use sidelock_telemetry::contention::PresentHold;
 
 /// Of a lock with more holders, only so many are compared.
 const HOLDERS_READ_MAX: usize = 256;
@@ -37,11 +38,19 @@ pub(super) fn present_holders(
     oldest
 }
 
-/// See [`party_name`].
-pub(crate) fn oldest_holder_party(table: &Table, lock: &LockName) -> Option<Arc<str>> {
+/// `age` returns a lower bound for the time since a revision.
+pub(crate) fn present_hold(
+    table: &Table,
+    lock: &LockName,
+    age: impl Fn(Revision) -> Duration,
+) -> Option<PresentHold> {
     let claim = oldest_holder(table, lock, None)?.claim;
     let holder = table.local_holder(claim);
-    Some(party_name(&holder.unwrap_or_else(|| table.claim_summary(claim))).into())
+    Some(PresentHold {
+        party: party_name(&holder.unwrap_or_else(|| table.claim_summary(claim))).to_owned(),
+        length: table.hold_time(claim, age),
+        is_delegation: table.is_delegated(claim) && !table.is_turn(claim),
+    })
 }
 
 fn oldest_holder<'a>(

@@ -47,7 +47,7 @@ use sidelock_table::id::{SessionId, SessionKey};
 use sidelock_table::reply::Reply;
 use sidelock_table::team::Team;
 use sidelock_table::version::Feature;
-use sidelock_table::views::contention::{FailedAttempts, LocalWaits};
+use sidelock_table::views::contention::{FailedAttempts, LocalQueue, LocalWaits};
 use sidelock_telemetry::names;
 use sidelock_telemetry::spans::traces::SpanHandle;
 use sidelock_tls::address_book::KnownAddresses;
@@ -341,6 +341,9 @@ impl SidecarStream {
         for waits in frame.local_waits.into_iter().take(ATTEMPTS_REPORTED_MAX) {
             self.record_local_waits(waits.try_into().map_err(malformed_frame)?);
         }
+        for queue in frame.local_queues.into_iter().take(ATTEMPTS_REPORTED_MAX) {
+            self.record_local_queue(queue.try_into().map_err(malformed_frame)?);
+        }
         for query in frame.queries {
             consume_budget().await;
             self.start_request(query);
@@ -411,6 +414,24 @@ impl SidecarStream {
             self.table
                 .telemetry()
                 .record_attempts(session, (&self.identity, team), attempts);
+        }
+    }
+
+    fn record_local_queue(&self, mut queue: LocalQueue) {
+        if self.gate.session().is_some()
+            && self
+                .sidecar
+                .rights
+                .allows(Right::Claim, queue.lock.as_str())
+        {
+            if let Some(holder) = &mut queue.holder {
+                holder.identity = Arc::clone(&self.identity);
+            }
+            let (team, telemetry) = (
+                self.sidecar.team.clone().unwrap_or_default(),
+                self.table.telemetry(),
+            );
+            telemetry.with_contention(|it| it.record_local_queue(telemetry.now(), &team, queue));
         }
     }
 

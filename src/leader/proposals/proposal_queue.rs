@@ -46,8 +46,6 @@ pub struct EntryContents<R> {
     pub receivers: Vec<R>,
     /// The claims whose sidecars should ask for the delegation of their lock next time (rule S22).
     pub earned: BTreeSet<ClaimRef>,
-    /// Whether the table's version has turns. The replies report that to the sidecars.
-    pub has_turns: bool,
     /// Set if the next entry waits for `Proposals::record_sync` with this number.
     pub awaited_sync: Option<EntryNumber>,
     bytes: usize,
@@ -364,7 +362,6 @@ impl<R> Default for EntryContents<R> {
             commands: Vec::new(),
             receivers: Vec::new(),
             earned: BTreeSet::new(),
-            has_turns: false,
             awaited_sync: None,
             bytes: 0,
         }

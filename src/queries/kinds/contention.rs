@@ -35,6 +35,9 @@ impl Query for GetContention {
     fn strip_prefix(output: &mut Self::Output, prefix: &NamePrefix) {
         for lock in &mut output.locks {
             lock.name = prefix.strip(&lock.name);
+            if let Some(queue) = &mut lock.local_queue {
+                queue.lock.clone_from(&lock.name);
+            }
         }
     }
 
@@ -63,6 +66,7 @@ fn add_contention(sum: &mut ContendedLock, other: ContendedLock) {
     if other.wait_time > sum.wait_time {
         sum.blocker = other.blocker;
     }
+    sum.local_queue = sum.local_queue.take().or(other.local_queue);
     sum.wait_time += other.wait_time;
     sum.overcount += other.overcount;
     sum.waits += other.waits;

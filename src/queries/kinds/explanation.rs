@@ -65,6 +65,7 @@ impl Query for ExplainLock {
                     lock_delay_ms: None,
                     chain: Vec::new(),
                     has_hidden_chain: false,
+                    dropped_up_to: Revision(0),
                     history,
                     unsearched_before,
                 }

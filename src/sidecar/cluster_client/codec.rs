@@ -66,6 +66,7 @@ pub fn encode(frame: &OutgoingFrame, to: u64) -> v1::SidecarFrame {
         wants_heartbeats: frame.wants_heartbeats,
         policy_subscription: frame.policy_subscription.clone(),
         local_waits: frame.local_waits.iter().map(Into::into).collect(),
+        local_queues: frame.local_queues.iter().map(Into::into).collect(),
         attempts: frame.attempts.iter().map(Into::into).collect(),
         ..v1::SidecarFrame::default()
     }
@@ -201,7 +202,7 @@ fn decode_renewal(reply: v1::RenewalReply) -> Result<RenewalResponse, ConvertErr
 }
 
 fn decode_operation(reply: v1::OperationReply) -> Result<OperationResponse, ConvertError> {
-    let (earns_delegation, has_turns) = (!reply.delegation_unearned, reply.has_turns);
+    let earns_delegation = !reply.delegation_unearned;
     // The session follows from the stream.
     let (seq, outcome) = convert::decode_operation_reply(SessionId(0), reply)?;
     let reply = match outcome {
@@ -212,7 +213,6 @@ fn decode_operation(reply: v1::OperationReply) -> Result<OperationResponse, Conv
         seq,
         reply,
         earns_delegation,
-        has_turns,
     })
 }
 

@@ -12,7 +12,7 @@ use sidelock_table::fleet::hash_slot::HashSlot;
 use sidelock_table::fleet::placement::MovedSlot;
 use sidelock_table::id::{LockName, RenewalNumber, Seq, SessionId};
 use sidelock_table::reply::{DurableReply, SequencedReply};
-use sidelock_table::views::contention::{FailedAttempts, LocalWaits, WaitReport};
+use sidelock_table::views::contention::{FailedAttempts, LocalQueue, LocalWaits, WaitReport};
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 use sidelock_wire::convert::durable::DurableRequest;
 use sidelock_wire::convert::fleet::FleetView;
@@ -43,6 +43,8 @@ pub struct OutgoingFrame {
     pub attempts: Vec<FailedAttempts>,
     /// Like `attempts`.
     pub local_waits: Vec<LocalWaits>,
+    /// Like `attempts`. They travel with renewals.
+    pub local_queues: Vec<LocalQueue>,
     /// See [`StreamExpectation::awaits_event`].
     pub wants_heartbeats: bool,
     /// Comes with `open_session`. The driver sets it.
@@ -348,8 +350,6 @@ pub struct OperationResponse {
     pub reply: Option<SequencedReply>,
     /// For a claim: whether the next claim on its lock should ask for the delegation.
     pub earns_delegation: bool,
-    /// Whether the table's version has turns.
-    pub has_turns: bool,
 }
 
 pub type QueryResponse = NodeResponse<AnyOutput>;

@@ -31,8 +31,6 @@ pub struct LocalHolder {
     pub mode: Mode,
     /// Its token.
     pub token: Token,
-    /// When it was granted.
-    pub since: Instant,
 }
 
 /// The request that was sent for all claims that wait here.
@@ -123,8 +121,6 @@ pub struct LocalLock {
     pub idle_since: Option<Instant>,
     /// When the last holder ended.
     pub freed_at: Option<Instant>,
-    /// The last timer that was set to find a long hold.
-    pub(super) long_hold_timer: Instant,
     /// What the lock takes of the memory budget.
     pub(super) charged_bytes: usize,
 }
@@ -193,11 +189,14 @@ impl Delegation {
         is_due.then_some(self.refill_size)
     }
 
-    /// The newer half stays in any case, so that history also has the latest claims.
+    /// The newer half stays in any case, so that history also has the latest claims. Of an incident, the longest hold goes last.
     fn drop_dullest_claim(&mut self) {
         let older = self.ended_claims.iter().take(ENDED_CLAIMS_MAX / 2 + 1);
-        let tiers = older.map(|it| HistoryTier::of_hold(it.cause, it.waited_ms, it.held_ms));
-        if let Some((_, index)) = tiers.zip(0..).min() {
+        let weights = older.map(|it| {
+            let tier = HistoryTier::of_hold(it.cause, it.waited_ms, it.held_ms);
+            (tier != HistoryTier::Routine).then_some(it.held_ms)
+        });
+        if let Some((_, index)) = weights.zip(0..).min() {
             self.ended_claims.remove(index);
         }
     }
@@ -236,7 +235,6 @@ impl LocalLock {
             new_waiters: VecDeque::new(),
             idle_since: None,
             freed_at: None,
-            long_hold_timer: Instant::default(),
             charged_bytes: 0,
         }
     }
@@ -465,19 +463,9 @@ impl LocalLock {
     }
 
     /// Gives the lock to a waiter of its turn.
-    pub(super) fn grant_in_turn(
-        &mut self,
-        now: Instant,
-        key: ClaimKey,
-        mode: Mode,
-    ) -> Option<Token> {
+    pub(super) fn grant_in_turn(&mut self, key: ClaimKey, mode: Mode) -> Option<Token> {
         let (token, _) = self.delegation_mut()?.take_token(mode)?;
-        self.holders.push(LocalHolder {
-            key,
-            mode,
-            token,
-            since: now,
-        });
+        self.holders.push(LocalHolder { key, mode, token });
         Some(token)
     }
 
@@ -553,7 +541,6 @@ impl LocalLock {
             key,
             mode: waiter.mode,
             token,
-            since: now,
         });
         Some(LocalGrant {
             key,

@@ -1,7 +1,5 @@
 //! Derives the next action from the present state of a lock: a grant, a request or a return.
 
-use std::time::Duration;
-
 use super::local_lock::{LocalGrant, LocalLock, LocalLockState};
 use super::store::Delegations;
 use super::waiter_batch::BatchStatus;
@@ -12,10 +10,6 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, Mode};
 use sidelock_table::delegation::lifecycle::IDLE_TIMEOUT;
 use sidelock_table::id::{LockName, Seq, Token};
-use sidelock_table::state::history_tier::LONG_MS;
-
-/// A delegation goes back if claims wait behind a hold of this length, so that the cluster shows them.
-const LONG_HOLD: Duration = Duration::from_millis(LONG_MS);
 
 /// An action for the lock manager.
 #[derive(Debug)]
@@ -195,8 +189,7 @@ impl Delegations {
                     holder,
                 });
             }
-            let action = self.next_new_waiter(id);
-            return action.or_else(|| self.end_long_hold(now, id).filter(|_| may_grant));
+            return self.next_new_waiter(id);
         }
         if !waits && !is_recalled && !self.is_draining {
             self.locks.set_idle(id, Some(now));
@@ -205,25 +198,6 @@ impl Delegations {
         // A claim waits for tokens, or until the session is safe. Otherwise it needs another delegation.
         let is_stuck = may_grant && !lock.is_awaiting_tokens();
         (!waits || is_stuck).then_some(LockAction::Return { lock: id, ended })
-    }
-
-    /// Rule S26. Without turns, each waiter would then cost a commit, and a busy lock would take seconds to recover.
-    fn end_long_hold(&mut self, now: Instant, id: LocalLockId) -> Option<LockAction> {
-        let applies = self.has_turns && !mutants::is_active(Mutant::HungHolderHidden);
-        let lock = self
-            .locks
-            .get_mut(id)
-            .filter(|it| applies && it.waiter_count() > 0)?;
-        let due = lock.holders.first()?.since + LONG_HOLD;
-        if due <= now {
-            return Some(LockAction::HandOver(id));
-        }
-        // One timer for a second, and not one for each hold.
-        if lock.long_hold_timer <= now {
-            lock.long_hold_timer = due;
-            self.timers.insert((due, id));
-        }
-        None
     }
 
     fn grant_action(

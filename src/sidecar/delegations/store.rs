@@ -32,13 +32,13 @@ pub struct Delegations {
     pub(super) unsettled: BTreeMap<LocalLockId, Option<ClaimKey>>,
     /// Delegated locks with waiting claims that could not be granted because the session was not safe.
     pub(super) blocked: BTreeSet<LocalLockId>,
-    /// When to check a batch of waiters, a turn or a hold, which may have ended by then.
+    /// When to check a batch of waiters or a turn, which may have ended by then.
     pub(super) timers: BTreeSet<(Instant, LocalLockId)>,
+    /// Locks for which claims wait here, or have waited at the last report.
+    queues: BTreeSet<LocalLockId>,
     /// Set when the sidecar stops.
     pub(super) is_draining: bool,
     pub(super) local_grant_count: u64,
-    /// Whether the cluster has turns, by its last reply.
-    pub(super) has_turns: bool,
 }
 
 /// The rest of a lock that was removed here, because the cluster now knows its claims by name.
@@ -77,9 +77,9 @@ impl Delegations {
             unsettled: BTreeMap::new(),
             blocked: BTreeSet::new(),
             timers: BTreeSet::new(),
+            queues: BTreeSet::new(),
             is_draining: false,
             local_grant_count: 0,
-            has_turns: false,
         }
     }
 
@@ -237,14 +237,25 @@ impl Delegations {
         self.unsettled.insert(id, Some(key));
     }
 
+    /// A claim has to wait for this lock.
+    pub fn record_queue(&mut self, id: LocalLockId) {
+        self.queues.insert(id);
+    }
+
+    /// The locks with the longest queues. A queue that has become empty is returned once more.
+    pub fn take_queues(&mut self, count_max: usize) -> Vec<LocalLockId> {
+        let length = |id: &LocalLockId| self.locks.get(*id).map_or(0, LocalLock::waiter_count);
+        let mut longest = Vec::from_iter(self.queues.iter().copied());
+        longest.sort_by_cached_key(|id| std::cmp::Reverse(length(id)));
+        longest.truncate(count_max);
+        self.queues.retain(|id| length(id) > 0);
+        longest
+    }
+
     /// The leader has replied to a claim on this lock.
     pub fn record_verdict(&mut self, now: Instant, name: &LockName, is_earned: bool) {
         self.earned
             .record_verdict(name, now, is_earned && self.is_enabled);
-    }
-
-    pub fn record_turns(&mut self, has_turns: bool) {
-        self.has_turns = has_turns;
     }
 
     /// A claim on this lock has ended after it held.

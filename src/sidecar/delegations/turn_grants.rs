@@ -38,7 +38,7 @@ impl Delegations {
         self.locks.set_requested(id, request);
         if let Some(lock) = self.locks.get_mut(id) {
             lock.delegate(delegation);
-            lock.grant_in_turn(now, first, Mode::Exclusive);
+            lock.grant_in_turn(first, Mode::Exclusive);
         }
         self.locks.recharge(id);
         id
@@ -52,14 +52,8 @@ impl Delegations {
     }
 
     /// Makes a waiter of the turn a holder.
-    pub fn grant_in_turn(
-        &mut self,
-        now: Instant,
-        id: LocalLockId,
-        key: ClaimKey,
-        mode: Mode,
-    ) -> Option<Token> {
-        self.locks.get_mut(id)?.grant_in_turn(now, key, mode)
+    pub fn grant_in_turn(&mut self, id: LocalLockId, key: ClaimKey, mode: Mode) -> Option<Token> {
+        self.locks.get_mut(id)?.grant_in_turn(key, mode)
     }
 
     /// The report for the cluster, with the oldest end that it does not have yet.

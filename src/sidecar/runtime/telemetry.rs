@@ -123,15 +123,13 @@ impl SidecarTelemetry {
 
     /// As [`Self::take_attempts`].
     pub(crate) fn take_local_waits(&self, now: Instant) -> Vec<LocalWaits> {
-        let mut state = self.state.lock();
-        let waits = std::mem::take(&mut state.local_waits).into_iter();
+        let waits = std::mem::take(&mut self.state.lock().local_waits).into_iter();
         let reports = waits.filter_map(|(lock, (longest, other_waits, other_wait_time))| {
             Some(LocalWaits {
                 lock: self.name_prefix.add(&lock).ok()?,
                 longest: longest.into_view(now),
                 other_waits,
                 other_wait_time,
-                waiters: state.contention.waiter_count(&lock),
             })
         });
         reports.collect()

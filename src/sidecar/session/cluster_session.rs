@@ -26,7 +26,7 @@ use sidelock_table::command::{DelegationReturn, OpenSession, Operation};
 use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimRef, Seq, SessionId, SessionKey};
 use sidelock_table::reply::{OperationReply, SequencedReply};
-use sidelock_table::views::contention::LOCAL_WAITS_INTERVAL;
+use sidelock_table::views::contention::LOCAL_QUEUE_INTERVAL;
 use sidelock_table::views::session_snapshot::SessionSnapshot;
 
 /// A change of the leader that needs a slow disk takes most of the TTL, so the last renewal before it must be recent.
@@ -609,9 +609,9 @@ impl ClusterSession {
         self.lease.renew_by(now + self.quorum.timeout() / 6);
     }
 
-    /// A wait has ended under a delegation. The leader learns of it, and of the length of the queue, with the next renewal.
+    /// Claims wait at this sidecar. The leader learns of them with the next renewal.
     pub fn report_soon(&mut self, now: Instant) {
-        self.lease.renew_by(now + LOCAL_WAITS_INTERVAL);
+        self.lease.renew_by(now + LOCAL_QUEUE_INTERVAL);
     }
 
     /// Whether no quorum was seen for too long.

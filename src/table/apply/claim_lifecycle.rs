@@ -15,7 +15,6 @@ use crate::id::{ClaimRef, LockName, Revision, Token};
 use crate::reply::{Grant, OperationReply, PreviousState, Refusal};
 use crate::state::apply_context::ApplyContext;
 use crate::state::delegation_state::{DelegationState, WaitReason};
-use crate::state::history_tier::HistoryTier;
 use crate::state::lock_table::{CLAIM_IS_LIVE, owner_claim};
 use crate::state::lock_table::{
     ClaimExtras, ClaimRecord, ClaimStage, HistoryEvent, Lock, LockDelay, OwnerClaim, OwnerKey,
@@ -175,8 +174,7 @@ impl Table {
             self.counters.last_arrival = position.arrival;
             self.recall_requests_before(context, &acquire.locks, position);
         }
-        let tier = HistoryTier::of_waiting(claim_ref);
-        let revision = self.record_in_tier(context, claim_ref, (HistoryEvent::Queued, tier));
+        let revision = self.record_event(context, claim_ref, HistoryEvent::Queued);
         for request in &acquire.locks {
             self.mark_changed(context, &request.name, revision);
             if wait_reason != WaitReason::Lock && request.mode.limit().is_some() {
@@ -562,12 +560,7 @@ impl Table {
         let event = HistoryEvent::Granted {
             tokens: tokens.clone(),
         };
-        let was_queued = position.arrival <= self.counters.last_arrival;
-        let tier = match was_queued {
-            true => HistoryTier::of_waiting(claim_ref),
-            false => HistoryTier::Routine,
-        };
-        let revision = self.record_in_tier(context, claim_ref, (event, tier));
+        let revision = self.record_event(context, claim_ref, event);
         context.budget.spend(requests.len());
         for (request, token) in requests.iter().zip(tokens.iter()) {
             let lock = self.lock_or_insert(&request.name);

@@ -16,8 +16,7 @@ pub enum HistoryTier {
     /// Short waits, short holds and their releases. The start of any claim is here too, because its end has the durations.
     #[default]
     Routine,
-    /// Events that some services have all day: long holds for which nobody waits, durable leases that run out, and waits of
-    /// unknown length.
+    /// Events that some services have all day: long holds for which nobody waits, and durable leases that run out.
     Notable,
     /// Long waits, long holds with waiters, losses, breaks and deadlocks.
     Incident,
@@ -35,14 +34,6 @@ impl HistoryTier {
             Self::Notable
         } else {
             Self::Routine
-        }
-    }
-
-    /// The tier of the start of a wait, and of the grant that ends it. No later record has the wait of a durable claim.
-    pub(crate) fn of_waiting(claim: ClaimRef) -> Self {
-        match claim.is_durable() {
-            true => Self::Notable,
-            false => Self::Routine,
         }
     }
 
@@ -72,19 +63,21 @@ impl Table {
         durations_ms: Option<(u64, u64)>,
     ) -> HistoryTier {
         let claim = &self.claims[&claim_ref];
-        let ClaimStage::Holding { granted_at, .. } = claim.stage else {
-            return match durations_ms {
-                _ if cause == EndCause::Deadlock => HistoryTier::Incident,
-                Some((LONG_MS.., _)) => HistoryTier::Incident,
-                Some(_) => HistoryTier::Routine,
-                None => HistoryTier::Notable,
-            };
+        let granted_at = match claim.stage {
+            ClaimStage::Holding { granted_at, .. } => Some(granted_at),
+            ClaimStage::Waiting { .. } => None,
         };
         let (waited_ms, held_ms) = match durations_ms {
             Some(durations) => durations,
-            None if claim_ref.is_durable() => (0, self.estimate_held_ms(now, granted_at)),
+            None if claim_ref.is_durable() => self.estimate_durations(now, claim_ref, granted_at),
             None => (0, 0),
         };
+        if granted_at.is_none() {
+            return match cause == EndCause::Deadlock || waited_ms >= LONG_MS {
+                true => HistoryTier::Incident,
+                false => HistoryTier::Routine,
+            };
+        }
         let has_waiters = || {
             let mut locks = claim.locks.iter().filter_map(|it| self.lock(&it.name));
             locks.any(|it| !it.queue.is_empty())
@@ -98,12 +91,28 @@ impl Table {
         }
     }
 
-    /// The length of a hold that no sidecar has measured, by the time of its grant. The hold counts as long if that record is gone.
-    fn estimate_held_ms(&self, now: RecordTime, granted_at: Revision) -> u64 {
-        let Some(grant) = self.history.get(&granted_at) else {
-            return LONG_MS;
+    /// The wait and the hold of a durable claim, by the times of its records. Each counts as long if its first record is gone.
+    fn estimate_durations(
+        &self,
+        now: RecordTime,
+        claim: ClaimRef,
+        granted_at: Option<Revision>,
+    ) -> (u64, u64) {
+        let time_of = |at: Revision| Some(self.history.get(&at)?.details.time);
+        let length = |start: Option<RecordTime>, end: Option<RecordTime>| match start.zip(end) {
+            Some((RecordTime::At(start), RecordTime::At(end))) => end.saturating_sub(start),
+            Some(_) => 0,
+            None => LONG_MS,
         };
-        let times = now.unix_ms().zip(grant.details.time.unix_ms());
-        times.map_or(0, |(now, start)| now.saturating_sub(start))
+        // The first record follows the request.
+        let first = Revision(claim.durable_revision().0 + 1);
+        match granted_at {
+            None => (length(time_of(first), Some(now)), 0),
+            Some(at) if at == first => (0, length(time_of(at), Some(now))),
+            Some(at) => (
+                length(time_of(first), time_of(at)),
+                length(time_of(at), Some(now)),
+            ),
+        }
     }
 }

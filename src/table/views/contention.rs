@@ -8,8 +8,8 @@ use crate::id::{ClaimId, LockName};
 
 /// How many locks one reply lists.
 pub const CONTENDED_LOCKS_MAX: usize = 100;
-/// While a queue moves under a delegation, its sidecar sends [`LocalWaits`] at least this often.
-pub const LOCAL_WAITS_INTERVAL: Duration = Duration::from_secs(2);
+/// While claims wait under a delegation, its sidecar sends a [`LocalQueue`] at least this often.
+pub const LOCAL_QUEUE_INTERVAL: Duration = Duration::from_millis(1_500);
 
 /// The period that a query covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +95,8 @@ pub struct ContendedLock {
     pub recalls: u64,
     /// The service, program, owner or sidecar that has caused most of the waiting. Empty if that is unknown.
     pub blocker: Arc<str>,
+    /// The other fields include these waits.
+    pub local_queue: Option<LocalQueue>,
     /// Some of the waits, newest first.
     pub samples: Vec<WaitSample>,
 }
@@ -143,8 +145,19 @@ pub struct LocalWaits {
     pub other_waits: u64,
     /// The sum over the other waits.
     pub other_wait_time: Duration,
-    /// How many claims wait for the lock at the sidecar now.
+}
+
+/// The claims that wait for a delegated lock at its sidecar now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalQueue {
+    pub lock: LockName,
+    /// The oldest one.
+    pub holder: Option<ClaimSummary>,
+    pub held_for: Duration,
     pub waiters: u64,
+    /// The sum over their waits so far.
+    pub wait_time: Duration,
+    pub longest_wait: Duration,
 }
 
 /// What the leader knows of the cause of a wait. No decision depends on it, and it is never sent again.

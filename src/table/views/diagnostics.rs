@@ -168,6 +168,8 @@ pub struct LockExplanation {
     pub has_hidden_chain: bool,
     /// The last history records, newest first.
     pub history: Vec<HistoryView>,
+    /// Records of the lock up to this revision may have been dropped.
+    pub dropped_up_to: Revision,
     /// Set if no record was found, but those before this revision were not searched. Never leaves the node.
     pub unsearched_before: Option<Revision>,
 }
@@ -399,6 +401,7 @@ impl Table {
             queue: queue.collect(),
             chain: self.wait_chain(name),
             has_hidden_chain: false,
+            dropped_up_to: self.lock_history_gap(name),
             history,
             unsearched_before,
             name: lock.name,

@@ -4,8 +4,8 @@ use super::error::require;
 use super::field::{fields, micros};
 use crate::{convert_struct, v1};
 use sidelock_table::views::contention::{
-    ContendedLock, ContentionTotals, ContentionView, FailedAttempts, LocalWaits, ReportedHold,
-    TimeWindow, WaitReport, WaitSample,
+    ContendedLock, ContentionTotals, ContentionView, FailedAttempts, LocalQueue, LocalWaits,
+    ReportedHold, TimeWindow, WaitReport, WaitSample,
 };
 
 fields! {
@@ -38,6 +38,7 @@ convert_struct!(ContendedLock <=> v1::ContendedLock {
     recalls,
     refused_tries,
     blocker,
+    local_queue,
     samples,
 });
 
@@ -66,7 +67,14 @@ convert_struct!(LocalWaits <=> v1::LocalWaits {
     longest,
     other_waits,
     other_wait_time: other_waited_us as micros,
+});
+convert_struct!(LocalQueue <=> v1::LocalQueue {
+    lock,
+    holder,
+    held_for: held_us as micros,
     waiters,
+    wait_time: waited_us as micros,
+    longest_wait: longest_us as micros,
 });
 convert_struct!(WaitReport <=> v1::WaitReport {
     claim_id,

@@ -136,6 +136,7 @@ convert_struct!(LockExplanation <=> v1::LockExplanation, after_encode = name_loc
     lock_delay_ms,
     chain,
     has_hidden_chain,
+    dropped_up_to,
     history;
     unsent unsearched_before
 });

@@ -84,7 +84,6 @@ pub fn encode_operation_reply(seq: Seq, reply: &SequencedReply) -> v1::Operation
         seq: seq.0,
         outcome: Some(outcome),
         delegation_unearned: false,
-        has_turns: false,
     }
 }
 
@@ -129,7 +128,6 @@ pub fn encode_applied_reply(seq: Seq, reply: &OperationReply) -> v1::OperationRe
         seq: seq.0,
         outcome: Some(outcome),
         delegation_unearned: false,
-        has_turns: false,
     }
 }
 
@@ -139,7 +137,6 @@ pub fn operation_not_leader(seq: Seq) -> v1::OperationReply {
         seq: seq.0,
         outcome: Some(v1::operation_reply::Outcome::NotLeader(true)),
         delegation_unearned: false,
-        has_turns: false,
     }
 }
 

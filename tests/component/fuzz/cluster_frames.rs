@@ -158,7 +158,6 @@ fn reply(dice: &mut Dice, received: &ReceivedFrames) -> v1::OperationReply {
         seq: dice.usual_or_any(&received.seqs),
         outcome: Some(outcome),
         delegation_unearned: received.seqs.len() % 4 == 3,
-        has_turns: received.seqs.len() % 5 != 4,
     }
 }
 

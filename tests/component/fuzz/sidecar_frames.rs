@@ -348,5 +348,6 @@ pub fn frame(dice: &mut Dice, known: &KnownState) -> v1::SidecarFrame {
         queries: Vec::new(),
         attempts: Vec::new(),
         local_waits: Vec::new(),
+        local_queues: Vec::new(),
     }
 }

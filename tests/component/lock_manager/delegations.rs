@@ -12,11 +12,14 @@ use sidelock_sidecar::service::{
 };
 use sidelock_table::Effect;
 use sidelock_table::claim::Mode;
-use sidelock_table::command::{DelegationReturn, Operation};
-use sidelock_table::id::{ClaimRef, LockName, OwnerId, Revision, Seq, SessionId, TokenBlock};
+use sidelock_table::command::Operation;
+use sidelock_table::id::{
+    ClaimId, ClaimRef, LockName, OwnerId, Revision, Seq, SessionId, TokenBlock,
+};
 use sidelock_table::reply::{
     DelegationGrant, Grant, OperationReply, PreviousState, SequencedReply,
 };
+use sidelock_table::views::contention::LOCAL_QUEUE_INTERVAL;
 use sidelock_table::views::session_snapshot::DelegationSnapshot;
 use sidelock_wire::FRAME_BYTES_MAX;
 
@@ -630,7 +633,6 @@ fn readers_of_a_lock_that_is_no_longer_delegated_send_separate_claims() {
         seq: bench.operations[before].0,
         reply: Some(SequencedReply::Applied(queued)),
         earns_delegation: false,
-        has_turns: true,
     };
     bench.receive(IncomingFrame {
         operation_responses: vec![response],
@@ -734,87 +736,69 @@ fn a_claim_that_is_listed_as_a_delegation_after_a_reconnect_returns_it() {
     assert!(bench.operations.iter().any(|(_, it)| matches!(it, Operation::ReturnDelegation(it) if it.delegation == seq && it.retained.len() == 1)));
 }
 
-fn last_return(bench: &mut Bench) -> Option<DelegationReturn> {
-    bench.send();
-    bench.operations.iter().rev().find_map(|(_, it)| match it {
-        Operation::ReturnDelegation(it) => Some(it.clone()),
-        _ => None,
-    })
+/// The queues that the sidecar reports within this time: the holder, and the number of waiters.
+fn reported_queues(bench: &mut Bench, span_ms: u64) -> Vec<(Option<ClaimId>, u64)> {
+    bench.now_ms += span_ms;
+    let queues = bench.send().into_iter().flat_map(|it| it.local_queues);
+    let queues =
+        Vec::from_iter(queues.map(|it| (it.holder.map(|it| it.info.claim_id), it.waiters)));
+    bench.acknowledge();
+    queues
 }
 
 #[test]
-fn a_long_hold_with_waiters_gives_its_delegation_back() {
-    for waiter_comes_at in [0, 500, 2_000] {
-        let (mut bench, _) = with_delegation();
-        bench.pass_renewed(waiter_comes_at);
-        bench.claim("try", request("a"));
-        assert_eq!(last_return(&mut bench), None, "nobody waits");
-        bench.claim_later("waits", waiting("a", 60_000));
-        if let Some(left) = 999_u64.checked_sub(waiter_comes_at) {
-            bench.pass(left);
-            assert_eq!(last_return(&mut bench), None);
-            bench.pass(1);
-        }
-        let returned = last_return(&mut bench).expect("a return");
-        assert_eq!(returned.retained[0].info.claim_id, id("first"));
-        assert_eq!(bench.state("first").0, ClaimState::Granted);
-        let is_waiter = |it: &(Seq, Operation)| matches!(it.1, Operation::AcquireReserved { .. });
-        assert!(bench.operations.iter().any(is_waiter));
-    }
-}
-
-#[test]
-fn a_moving_queue_keeps_its_delegation() {
+fn a_local_queue_is_reported_until_it_is_empty_and_the_delegation_stays() {
     let (mut bench, _) = with_delegation();
-    let mut holder = "first".to_owned();
-    for number in 0..10 {
-        bench.claim_later(&number.to_string(), waiting("a", 60_000));
-        bench.pass_renewed(900);
-        bench.release(&std::mem::replace(&mut holder, number.to_string()));
+    let (before, interval) = (
+        sent_count(&mut bench),
+        LOCAL_QUEUE_INTERVAL.as_millis() as u64,
+    );
+    for name in ["second", "third"] {
+        bench.claim_later(name, waiting("a", 60_000));
     }
-    assert_eq!(last_return(&mut bench), None);
-}
-
-#[test]
-fn the_leader_gets_a_frame_within_two_seconds_of_a_local_wait() {
-    for has_waited in [false, true] {
-        let (mut bench, _) = with_delegation();
-        if has_waited {
-            bench.claim_later("waits", waiting("a", 60_000));
-        }
-        bench.release("first");
-        let before = bench.renewals.len();
-        bench.pass(2_000);
-        bench.send();
-        assert_eq!(bench.renewals.len() - before, usize::from(has_waited));
+    for _ in 0..3 {
+        assert_eq!(
+            reported_queues(&mut bench, interval),
+            [(Some(id("first")), 2)]
+        );
     }
-}
-
-#[test]
-fn before_turns_a_long_hold_keeps_its_delegation() {
-    let (mut bench, _) = with_second_request();
-    bench.has_turns = false;
-    delegate(&mut bench, 10);
-    bench.claim_later("waits", waiting("a", 60_000));
-    bench.pass_renewed(3_000);
-    assert_eq!(last_return(&mut bench), None);
+    bench.release("first");
+    bench.release("second");
+    assert_eq!(
+        reported_queues(&mut bench, interval),
+        [(Some(id("third")), 0)]
+    );
+    let renewals = bench.renewals.len();
+    assert_eq!(reported_queues(&mut bench, interval), []);
+    assert_eq!(
+        (bench.renewals.len(), sent_count(&mut bench)),
+        (renewals, before)
+    );
 }
 
 #[test]
 fn a_return_lists_a_long_hold_and_the_latest_ones() {
     let (mut bench, seq) = with_delegation();
+    for number in 0..50 {
+        bench.claim_later(&number.to_string(), waiting("a", 60_000));
+    }
     bench.pass_renewed(1_000);
     bench.release("first");
     for number in 0..100 {
-        bench.claim(&number.to_string(), request("a"));
+        if number >= 50 {
+            bench.claim(&number.to_string(), request("a"));
+        }
         bench.release(&number.to_string());
     }
     recall(&mut bench, seq);
-    let ended = last_return(&mut bench).expect("a return").ended;
-    let latest = (85..100).map(|it| id(&it.to_string()));
-    let expected = Vec::from_iter([id("first")].into_iter().chain(latest));
+    bench.send();
+    let Some((_, Operation::ReturnDelegation(returned))) = bench.operations.last() else {
+        panic!("{:?}", bench.operations)
+    };
+    let ended = Vec::from_iter(returned.ended.iter().map(|it| it.info.claim_id.clone()));
+    let others = (43..50).chain(92..100).map(|it| id(&it.to_string()));
     assert_eq!(
-        Vec::from_iter(ended.into_iter().map(|it| it.info.claim_id)),
-        expected
+        ended,
+        Vec::from_iter([id("first")].into_iter().chain(others))
     );
 }

@@ -352,7 +352,6 @@ fn an_operation_with_an_unknown_outcome_is_sent_again() {
         seq,
         reply: None,
         earns_delegation: false,
-        has_turns: true,
     }];
     bench.receive(IncomingFrame {
         operation_responses: replies,
@@ -478,7 +477,6 @@ fn a_release_succeeds_if_the_session_is_lost() {
             seq,
             reply,
             earns_delegation: false,
-            has_turns: true,
         }],
         ..IncomingFrame::default()
     });

@@ -1,13 +1,14 @@
 //! Uneventful claims do not push an incident out of the history (rule T15 of `docs/internals/protocol.md`).
 
 use sidelock_table::claim::EndCause;
-use sidelock_table::command::{BreakLock, Command, Operation, Release};
+use sidelock_table::command::{BreakLock, Command, DurableRelease, Operation, Release};
 use sidelock_table::id::{ClaimRef, SessionId};
 use sidelock_table::state::history_tier::LONG_MS;
+use sidelock_table::team::Team;
 use sidelock_table::version::NEWEST;
 
 use super::chunks::limit_history;
-use super::durable_claims::request;
+use super::durable_claims::{id, request};
 use super::test_table::*;
 
 const LIMIT: u32 = 100;
@@ -130,25 +131,26 @@ fn a_flood_of_incidents_leaves_the_newest_records_and_those_of_quiet_classes() {
 }
 
 #[test]
-fn a_durable_claim_is_kept_by_the_time_of_its_grant_or_if_it_has_waited() {
+fn a_durable_claim_is_rated_by_the_times_of_its_records() {
     let (mut test, pod) = open(NEWEST);
     let mut unix_ms = 1_000_000;
-    for (lock, held_ms) in [("orders/short", LONG_MS - 1), ("orders/long", LONG_MS)] {
-        let id = format!("0123456789abcdef-{held_ms}");
-        let take = Command::Take(Box::new(request(pod, &id, lock, 1)));
-        test.table.apply_at(1_000 + unix_ms, unix_ms, &take);
-        unix_ms += held_ms;
-        let mut copy = TestTable::of_version(NEWEST).0;
-        copy.release_durable(&id, None);
-        test.table.apply_at(
-            1_000 + unix_ms,
-            unix_ms,
-            copy.log.last().expect("the release"),
-        );
+    let mut apply_after = |ms: u64, command: Command| {
+        unix_ms += ms;
+        test.table.apply_at(unix_ms, unix_ms, &command);
+    };
+    let cases = [
+        ("orders/short", LONG_MS - 1, LONG_MS - 1),
+        ("orders/held", 0, LONG_MS),
+        ("orders/waited", LONG_MS, 0),
+    ];
+    for (lock, waited_ms, held_ms) in cases {
+        let [first, second] = [1, 2].map(|it| format!("0123456789abcdef-{waited_ms}-{it}"));
+        for id in [&first, &second] {
+            apply_after(0, Command::Take(Box::new(request(pod, id, lock, 1))));
+        }
+        apply_after(waited_ms, release_of(&first));
+        apply_after(held_ms, release_of(&second));
     }
-    let (holder, _) = test.granted(pod, &[("orders/waited", X)], TRY);
-    test.take_durable(request(pod, "0123456789abcdef", "orders/waited", 1));
-    test.release(holder, EndCause::Released);
     for number in 0..5 * LIMIT {
         hold(
             &mut test,
@@ -159,6 +161,17 @@ fn a_durable_claim_is_kept_by_the_time_of_its_grant_or_if_it_has_waited() {
             1,
         );
     }
-    let kept = ["orders/short", "orders/long", "orders/waited"].map(|it| records(&test, it));
-    assert_eq!(kept, [0, 1, 2]);
+    // The long wait has a long hold before it.
+    assert_eq!(cases.map(|it| records(&test, it.0)), [0, 1, 2]);
+}
+
+fn release_of(claim_id: &str) -> Command {
+    Command::ReleaseDurable(DurableRelease {
+        team: Team::default(),
+        id: id(claim_id),
+        attempt: None,
+        cause: EndCause::Released,
+        is_unused: false,
+        checked_claim: None,
+    })
 }

@@ -613,6 +613,7 @@ fn lock_explanation() -> impl Strategy<Value = LockExplanation> {
                 LockExplanation {
                     chain: chain.to_vec(),
                     has_hidden_chain,
+                    dropped_up_to: Revision(holder_count.into()),
                     unsearched_before: None,
                     name,
                     holders,

@@ -132,13 +132,14 @@ class Scene:
     def look(self, holder: Claim) -> None:
         """Uses only the views that take no delegation back."""
         waiters = len(self._queue)
-        contention = pykit.wait_for(f"the waiters for {self.lock} at the cluster", self.contention_at_cluster, lambda it: it.get("waiters") == waiters)
+
+        def is_stuck(item: Json) -> bool:
+            queue = item.get("local_queue", {})
+            return queue.get("waiters") == waiters and queue["held_ms"] >= 2000 * LONG_WAIT
+
+        contention = pykit.wait_for(f"the waiters for {self.lock} at the cluster", self.contention_at_cluster, is_stuck)
         ranking = json.loads(pykit.run(*self.team.ranking_command, self.team.pods[-1].url, self.lock).stdout)[self.lock]
         self.team.looks.append(Look(self.lock, holder.service, waiters, contention, self.team.run("contention", "--limit=100"), ranking))
-
-    def has_held_long(self, claim: Claim) -> bool:
-        """A busy machine can make any hold so long that its delegation goes back."""
-        return claim.ended - claim.asked >= LONG_WAIT
 
     def ask_why(self) -> None:
         began, command = time.monotonic(), ("locks", "why", self.lock)

@@ -97,18 +97,17 @@ def catalog(scene: Scene) -> None:
 
 
 def carts(scene: Scene) -> None:
-    """Two services of one pod wait for each other under its delegation, until the slow one hangs."""
+    """Two services of one pod wait for each other under its delegation, so the cluster sees no queue."""
     neighbour = scene.team.fast[0]
     first = scene.take_delegated(neighbour)
-    for app in [scene.team.slow] + [neighbour] * scene.random.randint(3, 6):
-        scene.enqueue(app)
+    waiters = [scene.enqueue(app) for app in [scene.team.slow] + [neighbour] * scene.random.randint(3, 6)]
     impatient = scene.enqueue(neighbour, 1200)
     slow = scene.hand_over(first)
-    assert slow.is_local or scene.has_held_long(first), "the slow service does not hold under the delegation"
     scene.work_long(slow)
     scene.expect("wait-timeout", impatient)
     scene.look(slow)
     scene.drain(slow)
+    assert all(it.is_local for it in waiters), "the waiters were not served under the delegation"
 
 
 def baskets(scene: Scene) -> None:
@@ -122,7 +121,7 @@ def baskets(scene: Scene) -> None:
         scene.enqueue(neighbour)
         time.sleep(0.5)
         holders.append(scene.hand_over(holders[-1]))
-    assert holders[-1].is_local or any(map(scene.has_held_long, holders)), "the waiters were not served under the delegation"
+    assert holders[-1].is_local, "the waiters were not served under the delegation"
     scene.drain(holders[-1])
 
 
@@ -132,7 +131,7 @@ def stock(scene: Scene) -> None:
     first = scene.take_delegated(neighbour)
     scene.enqueue(scene.team.slow)
     slow = scene.hand_over(first)
-    assert slow.is_local or scene.has_held_long(first), "the slow service does not hold under the delegation"
+    assert slow.is_local, "the slow service does not hold under the delegation"
     for app in others * 2:
         scene.enqueue(app)
     scene.expect("wait-timeout", scene.enqueue(scene.random.choice(others), 3000))

@@ -16,7 +16,6 @@ use sidelock_table::effect::Effect;
 use sidelock_table::id::{ClaimRef, LockName, SessionId};
 use sidelock_table::reply::Reply;
 use sidelock_table::team::Team;
-use sidelock_table::version::Feature;
 use sidelock_wire::{convert, v1};
 
 use crate::world::{PODS, World, at};
@@ -203,7 +202,6 @@ impl World {
             (Some(Request::Operation(claim)), Reply::Operated(reply)) => {
                 let mut reply = convert::encode_operation_reply(claim.seq, &reply);
                 reply.delegation_unearned = !self.log.earned.contains(&claim);
-                reply.has_turns = self.table.has(Feature::Turns);
                 self.send(pod, |it| it.replies.push(reply));
             }
             (Some(Request::Call(call, queued_at)), reply) => {

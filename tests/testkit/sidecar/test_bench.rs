@@ -40,7 +40,6 @@ pub struct Bench {
     pub stream: StreamRef,
     pub session: SessionId,
     pub revision: u64,
-    pub has_turns: bool,
     pub renewals: Vec<(RenewalNumber, u64)>,
     pub operations: Vec<(Seq, Operation)>,
     pub responses: HashMap<CallerId, CallerResponse>,
@@ -140,7 +139,6 @@ impl Bench {
             stream: StreamRef { node: 0, number: 1 },
             session: SessionId(7),
             revision: 100,
-            has_turns: true,
             renewals: Vec::new(),
             operations: Vec::new(),
             responses: HashMap::new(),
@@ -345,7 +343,6 @@ impl Bench {
                 seq,
                 reply,
                 earns_delegation: true,
-                has_turns: self.has_turns,
             }],
             ..IncomingFrame::default()
         });

@@ -205,6 +205,9 @@ impl LockManager {
         let build =
             |target, seq| build_request(claims, delegations, &self.name_prefix, target, seq);
         self.session.fill_frame(now, stream, &mut frame, build);
+        if !frame.renewals.is_empty() {
+            frame.local_queues = self.take_local_queues(now);
+        }
         if self.needs_flush(stream, role) {
             frame.needs_flush = true;
             self.session.record_flush();

@@ -25,9 +25,6 @@ impl Step<'_> {
         match action {
             LockAction::Request(lock) => self.request_again(lock),
             LockAction::Grant { key, token, facts } => {
-                if self.claims.is(key, |it| it.queue_entry.is_some()) {
-                    self.session.report_soon(self.now);
-                }
                 self.claims.note_local_grant(self.now, key, facts);
                 self.grant_claim(key, vec![token]);
             }
@@ -79,6 +76,10 @@ impl Step<'_> {
             Blocker::Remote(summary) => summary,
         };
         if self.claims.would_wait(waiter.key) {
+            if let Some(lock) = self.claims.get(waiter.key).and_then(Claim::local_lock) {
+                self.delegations.record_queue(lock);
+                self.session.report_soon(self.now);
+            }
             return self.handle_queued(waiter.key, QueueReport::new(waiter.claims_ahead, holder));
         }
         let count = waiter.waiter_count;

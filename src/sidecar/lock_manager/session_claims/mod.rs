@@ -2,6 +2,7 @@
 
 mod events;
 pub mod local_locks;
+mod local_queues;
 mod reconcile;
 mod releases;
 mod replies;

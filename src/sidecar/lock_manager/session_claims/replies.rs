@@ -17,7 +17,6 @@ use sidelock_table::reply::OperationReply;
 impl Step<'_> {
     pub fn handle_operation_response(&mut self, response: OperationResponse) {
         let (seq, is_earned) = (response.seq, response.earns_delegation);
-        let has_turns = response.has_turns;
         let (purpose, reply) = match self.session.handle_operation(self.now, response) {
             OperationEffect::None => return,
             OperationEffect::SessionLost(reason) => return self.replace_lost_session(reason),
@@ -34,7 +33,6 @@ impl Step<'_> {
             }
         };
         self.confirm_quorum();
-        self.delegations.record_turns(has_turns);
         let found = match reply {
             Some(OperationReply::Ended { previous_state, .. }) => Some(previous_state),
             _ => None,

@@ -91,7 +91,7 @@ impl Step<'_> {
         }
         let waited_ms = millis(self.now.since(claim.requested_at));
         let mode = claim.request.locks[0].mode;
-        let token = self.delegations.grant_in_turn(self.now, lock, key, mode)?;
+        let token = self.delegations.grant_in_turn(lock, key, mode)?;
         self.report_turn(
             lock,
             Some(ServedWaiter {

@@ -11,6 +11,7 @@ import { createDetails, describeSpan } from '../timeline/details.js';
 import { HistoryFeed, RECORDS_MAX } from '../timeline/feed.js';
 import { followPointer } from '../timeline/gestures.js';
 import { counterparts, groupByLock, isContended, isQuiet, overlap, rankServices } from '../timeline/lanes.js';
+import { hungHolds } from '../timeline/local-queues.js';
 import { drawRanking } from '../timeline/ranking.js';
 import { buildSpans, isBlocked, spanId } from '../timeline/spans.js';
 import { changeUrlState, readUrlState } from '../url-state.js';
@@ -24,7 +25,7 @@ import { isInCurrentView } from '../views.js';
  * @property {number} unix_ms
  * @property {import('../outage.js').Mode} [mode] only at a sidecar
  * @property {import('../outage.js').Cluster} [cluster]
- * @property {{items: {lock: string, waiters: number}[]}} [contention]
+ * @property {{items: import('../timeline/local-queues.js').ContendedLock[]}} [contention]
  * @property {{current: {revision: number, time?: string}}} [replay]
  */
 
@@ -172,11 +173,12 @@ export class TimelinePanel {
     if (!this.#overview || !isInCurrentView('timeline')) return;
     const { lock, prefix = '', span: id } = readUrlState();
     const now = this.#loadedUntil;
-    const spans = this.#history.spans.filter((span) => (lock ? span.lock === lock : span.lock.startsWith(prefix)));
     const wanted = this.#wantedRange();
+    const contended = (wanted.period && this.#overview.contention?.items) || [];
+    const spans = [...this.#history.spans, ...hungHolds(contended, now)]
+      .filter((span) => (lock ? span.lock === lock : span.lock.startsWith(prefix)));
     const range = this.#range = wanted.period ? withoutEmptyStart(wanted, spans) : wanted;
     const selected = this.#selected = id ? findSpan(spans, id) : undefined;
-    const contended = (wanted.period && this.#overview.contention?.items) || [];
     const waiters = new Map(contended.map((item) => [item.lock, item.waiters]));
     const locks = groupByLock(spans, { from: range.from, to: Math.min(range.to, now) }, selected, waiters);
     const { groups } = locks;

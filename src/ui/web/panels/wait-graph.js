@@ -7,6 +7,7 @@ import { drawGraph } from '../graph.js';
 import { identityElement, splitIdentity } from '../identity.js';
 import { lockHref, lockLink, showLockList } from '../selected-lock.js';
 import { createTable } from '../table.js';
+import { hungHolder } from '../timeline/local-queues.js';
 import { createStatusLine } from './status-line.js';
 
 const DRAWN_NODES_MAX = 80;
@@ -47,7 +48,10 @@ function locksWithUnlistedWaiters({ edges }, contention) {
 function showWaiterCounts(paragraph, items) {
   paragraph.hidden = items.length === 0;
   updateChildren(paragraph.querySelector('span'), items, ({ lock }) => lock, ({ lock }) => el('span', {}, lockLink(lock), el('span')),
-    (node, { waiters }) => setText(node.lastChild, ` (${formatInteger(waiters)} waiting) `));
+    (node, item) => {
+      const holder = hungHolder(item);
+      setText(node.lastChild, ` (${formatInteger(item.waiters)} waiting${holder ? `, held by ${claimName(holder)}` : ''}) `);
+    });
 }
 
 /**

@@ -57,7 +57,7 @@ export function groupByLock(spans, range, selected, waiters = new Map()) {
       blame,
       lanes: lanesOf(all, blame),
       waited: sum(contending.filter(isBlocked).map((span) => overlap(span, range))),
-      waitingNow: delegations.some(({ end }) => end === Infinity) ? waiters.get(lock) ?? 0 : 0,
+      waitingNow: all.some((span) => span.end === Infinity && (isDelegation(span) || span.caused)) ? waiters.get(lock) ?? 0 : 0,
       refused: sum(contending.map(refusedTries)),
       marks: contending.filter(markOf).length,
       hasWaits: contending.some(isBlocked),
@@ -232,7 +232,8 @@ function blameHolders(spans, { from, to }) {
     } else {
       holders += step;
       const atStart = blame.get(span);
-      blame.set(span, { caused: caused - (atStart?.caused ?? 0), refused: refused - (atStart?.refused ?? 0) });
+      const reported = step < 0 ? span.caused ?? 0 : 0;
+      blame.set(span, { caused: reported + caused - (atStart?.caused ?? 0), refused: refused - (atStart?.refused ?? 0) });
     }
   }
   return blame;

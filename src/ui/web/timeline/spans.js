@@ -16,6 +16,7 @@ import { timeOf } from './feed.js';
  * @property {number} end Infinity while it goes on
  * @property {number} [duration] as the app was told it, which counts rather than `end - start`
  * @property {number} [count] of tries, or of unlisted grants
+ * @property {number} [caused] the waiting behind this hold that its sidecar has reported, and that has no spans
  * @property {string} [cause] of the end
  * @property {string} [note]
  *

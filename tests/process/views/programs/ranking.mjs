@@ -11,15 +11,18 @@ Map.groupBy ??= (items, keyOf) => [...items].reduce(
 // These modules read `location` when they load.
 const { HistoryFeed } = await import('../../../../src/ui/web/timeline/feed.js');
 const { groupByLock, rankServices } = await import('../../../../src/ui/web/timeline/lanes.js');
+const { hungHolds } = await import('../../../../src/ui/web/timeline/local-queues.js');
 const { buildSpans } = await import('../../../../src/ui/web/timeline/spans.js');
 
 const range = { from: Date.now() - 3_600_000, to: Date.now() };
+const { items } = await (await fetch('/v1/contention?scope=cluster&limit=100')).json();
 const rankings = {};
 for (const prefix of prefixes) {
   const feed = new HistoryFeed(prefix, range.from);
   await feed.load(true, range.to);
   if (feed.problems.length > 0) throw new Error(feed.problems.join(' '));
-  const ranks = rankServices(groupByLock(buildSpans(feed).spans, range).groups);
+  const hung = hungHolds(items.filter(({ lock }) => lock.startsWith(prefix)), range.to);
+  const ranks = rankServices(groupByLock([...buildSpans(feed).spans, ...hung], range).groups);
   rankings[prefix] = Object.fromEntries(ranks.map(({ name, caused }) => [name, caused]));
 }
 console.log(JSON.stringify(rankings));

@@ -4,6 +4,7 @@ pub mod deferred_queues;
 pub mod delegation_state;
 pub(crate) mod footprint;
 pub mod history;
+mod history_rating;
 pub mod history_rings;
 pub mod history_tier;
 pub mod lock_table;

@@ -28,7 +28,7 @@ fn timeless(mut body: Value) -> Value {
     match &mut body {
         Value::Array(items) => items.iter_mut().for_each(|it| *it = timeless(it.take())),
         Value::Object(fields) => {
-            let varying = ["age_ms", "held_ms", "why", "time", "trace_id"];
+            let varying = ["age_ms", "covers_ms", "held_ms", "why", "time", "trace_id"];
             fields.retain(|name, _| !varying.contains(&name.as_str()));
             fields.values_mut().for_each(|it| *it = timeless(it.take()));
         }

@@ -135,6 +135,14 @@ impl StreamClient {
         self.events.closed().await;
     }
 
+    /// Never returns if the stream only breaks.
+    pub(crate) async fn closed_by_app(&self) {
+        self.stream_ended().await;
+        if self.has_broken_stream() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Whether the stream has ended, and the app may still be there.
     pub(crate) fn has_broken_stream(&self) -> bool {
         self.events.is_closed() && !self.connection.is_closed_by_app()

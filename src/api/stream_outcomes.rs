@@ -112,7 +112,7 @@ impl OutcomeRequest {
         Ok(budget.charge(MemoryUse::Connections, WAIT_BYTES))
     }
 
-    /// Polls the decision at least once, so that the claim has its place before the client gets 202.
+    /// Polls the decision at least once while the stream is open, so that the claim has its place before the client gets 202.
     async fn wait_on_connection(
         &self,
         decision: &mut Decision,
@@ -121,8 +121,12 @@ impl OutcomeRequest {
         let Some(_connected) = self.client.outcomes().stay_connected(count_max) else {
             return decision.now_or_never();
         };
-        let decided = tokio::time::timeout(limits::CLIENT_CONNECTED_WAIT, decision);
-        decided.await.ok()
+        tokio::select! {
+            biased;
+            // A later grant would end as soon as it is bound, but the response would report it as held.
+            () = self.client.closed_by_app() => None,
+            decided = tokio::time::timeout(limits::CLIENT_CONNECTED_WAIT, decision) => decided.ok(),
+        }
     }
 
     /// Dropping the decision cancels the claim, or releases a grant that no other response has.

@@ -97,7 +97,7 @@ for (const durable of [false, true]) {
 test("an outcome can be a refusal, with its holder", async (t) => {
   await server.hold("a");
   const { client, seen } = await startProxy(t);
-  await assert.rejects(client.lock("a", { waitMs: 1500 }), (error: { code: string; holder: { owner: string } }) => {
+  await assert.rejects(client.lock("a", { waitMs: 3000 }), (error: { code: string; holder: { owner: string } }) => {
     return error.code === "wait-timeout" && error.holder.owner === "somebody-else";
   });
   assert.equal(seen.accepted, 1);

@@ -54,15 +54,17 @@ test("all waiters can be cancelled at once, and leave no claim", onLinux, async 
   await server.assertNothingHeld();
 });
 
+/** After this time, a wait has given its connection back. */
+const ON_STREAM_MS = 1300;
 const untilOneWaits = () => until(async () => (await server.client.read("a")).queueLength === 1);
 
 for (const [mode, options] of Object.entries({ "with a thread": [], "without a thread": WITHOUT_THREADS })) {
   test(`a wait keeps the process alive until it ends, ${mode}`, async () => {
     const hold = await server.hold("a");
     const output = script(`const client = new Client("${server.url}");
-      await client.lock("a", { waitMs: Infinity, signal: AbortSignal.timeout(300) }).catch(() => {});
+      await client.lock("a", { waitMs: Infinity, signal: AbortSignal.timeout(${ON_STREAM_MS}) }).catch(() => {});
       const waiting = client.withLock("a", { waitMs: Infinity }, () => "granted");
-      await client.tryLock("a", { waitMs: 300 });
+      await client.tryLock("a", { waitMs: ${ON_STREAM_MS} });
       await client.lock("ready", { durable: true, ttlMs: 600_000 });
       await client.close();
       console.log(await waiting);`, ...options);
@@ -76,26 +78,28 @@ for (const [mode, options] of Object.entries({ "with a thread": [], "without a t
 test("an outcome that lies unread is not overdue", async () => {
   await server.hold("a");
   const body = `const client = new Client("${server.url}");
-    const waiting = client.lock("a", { waitMs: 1500 }).catch((error) => error.code);
-    await client.tryLock("a", { waitMs: 300 });
+    const waiting = client.lock("a", { waitMs: 2500 }).catch((error) => error.code);
+    await client.tryLock("a", { waitMs: ${ON_STREAM_MS} });
     block(12_000);
     console.log(await waiting);`;
   assert.deepEqual(await Promise.all([script(body), script(body, ...WITHOUT_THREADS)]), ["wait-timeout", "wait-timeout"]);
 });
 
-test("a wait goes on after the end of the thread that has its stream", async () => {
-  const hold = await server.hold("a");
-  const output = script(`const [client, thread] = [new Client("${server.url}"), new Promise((started) => process.once("worker", started))];
-    const waiting = client.withLock("a", { waitMs: Infinity }, () => "granted");
-    await client.tryLock("a", { waitMs: 300 });
-    await (await thread).terminate();
-    await client.lock("ready", { durable: true, ttlMs: 600_000 });
-    console.log(await waiting);`);
-  await until(async () => (await server.client.read("ready")).holders.length);
-  await untilOneWaits();
-  await hold.release();
-  assert.equal(await output, "granted");
-});
+for (const [place, delayMs] of Object.entries({ "on its connection": 300, "on the stream": ON_STREAM_MS })) {
+  test(`a wait ${place} goes on after the end of the thread that has its stream`, async () => {
+    const hold = await server.hold("a");
+    const output = script(`const [client, thread] = [new Client("${server.url}"), new Promise((started) => process.once("worker", started))];
+      const waiting = client.withLock("a", { waitMs: Infinity }, () => "granted");
+      await client.tryLock("a", { waitMs: ${delayMs} });
+      await (await thread).terminate();
+      await client.lock("ready", { durable: true, ttlMs: 600_000 });
+      console.log(await waiting);`);
+    await until(async () => (await server.client.read("ready")).holders.length);
+    await untilOneWaits();
+    await hold.release();
+    assert.equal(await output, "granted");
+  });
+}
 
 test("renewals need no further file", onLinux, () =>
   assert.doesNotReject(with256Files(`const files = [];

@@ -41,6 +41,11 @@ fn waiter(lock: &str, durable: bool) -> Value {
     json!({"lock": lock, "durable": durable, "ttl_ms": DAY_MS, "wait_forever": true})
 }
 
+async fn until_stream_has_ended(served: &Served, client: &str) {
+    let path = format!("/v1/clients/{client}/renew");
+    while served.send("POST", &path, "{}").await.status != 404 {}
+}
+
 async fn occupy(served: &Served, lock: &str) {
     take(served, lock, json!({"lock": lock, "ttl_ms": DAY_MS})).await;
 }
@@ -106,7 +111,7 @@ async fn a_refusal_is_the_problem_of_a_blocking_request() {
     let served = cluster.serve().await;
     let mut stream = open(&served, "k").await;
     occupy(&served, "a").await;
-    let body = json!({"lock": "a", "wait_ms": 500});
+    let body = json!({"lock": "a", "wait_ms": 1_500});
     let blocking = put(&served, "b", body.clone()).await;
     let blocking = blocking.problem(409, "wait-timeout");
     let (status, streamed) = decision(&served, &mut stream, "b", &body).await;
@@ -148,6 +153,22 @@ async fn a_wait_ends_when_it_is_abandoned_or_deleted_or_its_stream_is_closed() {
         drop(stream);
         until_queued(&served, "a", 0).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_that_still_has_its_connection_gets_no_grant_after_its_stream_is_closed() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let stream = open(&served, "k").await;
+    occupy(&served, "a").await;
+    let body = waiter("a", false);
+    tokio::join!(begin_wait(&served, "k", "b", &body), async {
+        until_queued(&served, "a", 1).await;
+        drop(stream);
+        until_stream_has_ended(&served, "k").await;
+        delete(&served, "a").await;
+    });
+    take(&served, "next", body).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,12 +226,7 @@ async fn cut_a_stream_with_waiters(durable: bool) {
     // The repetition comes first here, so that the test does not race the timeout.
     begin_wait(&served, "k", "w-repeated", &waiter("repeated", durable)).await;
     drop(cut);
-    while served
-        .send("POST", "/v1/clients/cut/renew", "{}")
-        .await
-        .status
-        != 404
-    {}
+    until_stream_has_ended(&served, "cut").await;
     for lock in ["repeated", "gone"] {
         delete(&served, lock).await;
     }

@@ -48,7 +48,7 @@ fn path(request: &str) -> &str {
 async fn a_refusal_on_the_stream_names_the_holder() {
     let server = Server::start();
     let (relay, _held) = (Relay::to(&server), server.client().lock(Request::new("a").owner("billing")).await.unwrap());
-    let error = relay.client().lock(Request::new("a").wait(Duration::from_secs(1))).await.unwrap_err();
+    let error = relay.client().lock(Request::new("a").wait(Duration::from_secs(3))).await.unwrap_err();
     relay.has_seen(1, ACCEPTED).await;
     assert_eq!((&*error.code, error.retryable, error.trace_id.is_some()), ("wait-timeout", true, true));
     assert_eq!(error.holder.unwrap().owner.as_deref(), Some("billing"));

@@ -65,7 +65,7 @@ class OutcomeTest {
     }
 
     @Test void a_refusal_on_the_stream_names_the_holder() {
-        var error = assertThrows(LockException.class, () -> client.lock(request.waitFor(Duration.ofSeconds(1))));
+        var error = assertThrows(LockException.class, () -> client.lock(request.waitFor(Duration.ofSeconds(3))));
         assertEquals(List.of("wait-timeout", ProcessHandle.current().pid()), List.of(error.code, error.holder.pid()));
         assertEquals(1, count(OUTCOME));
     }

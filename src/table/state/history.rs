@@ -1,5 +1,5 @@
 //! The history of the lock table: one record for each change of a claim. When it is full, the team whose records are largest in
-//! sum loses the oldest record of its largest ring.
+//! sum loses the oldest record of its largest class.
 
 use std::sync::Arc;
 

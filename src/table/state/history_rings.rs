@@ -157,19 +157,24 @@ impl HistoryRings {
         })
     }
 
-    /// The oldest record of a team's largest ring. Records after `recent` go last.
+    /// The oldest record of a team's largest class. A ring within the reserve of its tier counts as a class of its own. Records after
+    /// `recent` go last.
     pub(crate) fn next_victim(&self, team: &Team, recent: Revision) -> Option<Revision> {
-        let rank = |ring: &Ring| {
-            let oldest = ring.records().next()?;
-            Some((oldest <= recent, ring.weight(), Reverse(oldest)))
-        };
-        let (_, _, Reverse(oldest)) = self
-            .0
-            .get(team)?
-            .values()
-            .flatten()
-            .filter_map(rank)
-            .max()?;
+        let classes = self.0.get(team)?.values();
+        let team_weight = classes.clone().flatten().map(Ring::weight).sum();
+        let ranks = classes.flat_map(|rings| {
+            let class_weight = rings.iter().map(Ring::weight).sum();
+            let rank = move |(tier, ring): (HistoryTier, &Ring)| {
+                let oldest = ring.records().next()?;
+                let weight = match ring.weight() <= tier.reserve(team_weight, class_weight) {
+                    true => ring.weight(),
+                    false => class_weight,
+                };
+                Some((oldest <= recent, weight, Reverse(oldest)))
+            };
+            HistoryTier::ALL.into_iter().zip(rings).filter_map(rank)
+        });
+        let (_, _, Reverse(oldest)) = ranks.max()?;
         Some(oldest)
     }
 

@@ -1,6 +1,6 @@
 //! The tiers of history records. They are kept apart, so that uneventful claims cannot push an incident out of the history.
 //!
-//! The tiers and their limit are part of the table's rules: a change needs a new table version.
+//! The tiers and their limits are part of the table's rules: a change needs a new table version.
 
 use crate::claim::EndCause;
 
@@ -21,6 +21,17 @@ pub enum HistoryTier {
 
 impl HistoryTier {
     pub const ALL: [Self; 3] = [Self::Routine, Self::Notable, Self::Incident];
+
+    /// The bytes up to which a ring of this tier outlasts the newer records of its class. The arguments are the bytes that the team and
+    /// the class have now. A larger reserve would shorten the time for which a reader can pause without missing a record.
+    pub(crate) fn reserve(self, team_bytes: u64, class_bytes: u64) -> u64 {
+        let most = (team_bytes / 5).min(class_bytes / 2);
+        match self {
+            Self::Routine => 0,
+            Self::Notable => most / 2,
+            Self::Incident => most,
+        }
+    }
 
     /// The tier of a hold that has ended.
     pub fn of_hold(cause: EndCause, waited_ms: u64, held_ms: u64) -> Self {

@@ -4,6 +4,7 @@ use sidelock_table::claim::EndCause;
 use sidelock_table::command::{BreakLock, Command, DurableRelease, Operation, Release};
 use sidelock_table::id::{ClaimRef, SessionId};
 use sidelock_table::state::history_tier::LONG_MS;
+use sidelock_table::state::lock_table::HistoryEvent;
 use sidelock_table::team::Team;
 use sidelock_table::version::NEWEST;
 
@@ -128,6 +129,64 @@ fn a_flood_of_incidents_leaves_the_newest_records_and_those_of_quiet_classes() {
     assert_eq!(records(&test, "cron/report"), 2);
     assert!(test.table.gapless_history().count() >= LIMIT as usize / 2);
     test.check_whole();
+}
+
+fn hold_many(test: &mut TestTable, pod: SessionId, prefix: &str, waited_ms: u64, held_ms: u64) {
+    for number in 0..LIMIT {
+        let lock = format!("{prefix}{number:03}");
+        hold(test, pod, &lock, EndCause::Released, waited_ms, held_ms);
+    }
+}
+
+#[test]
+fn old_incidents_leave_most_of_the_history_to_new_records() {
+    let (mut test, pod) = open(NEWEST);
+    hold_many(&mut test, pod, "orders/w", LONG_MS, 1);
+    hold_many(&mut test, pod, "orders/h", 0, LONG_MS);
+    hold_many(&mut test, pod, "orders/q", 0, 1);
+    assert!(test.table.gapless_history().count() >= LIMIT as usize * 69 / 100);
+    assert_eq!(
+        ["orders/w099", "orders/h099"].map(|it| records(&test, it)),
+        [1, 1]
+    );
+    test.check_whole();
+}
+
+#[test]
+fn a_class_with_only_long_holds_keeps_its_newest_grant_beside_many_classes() {
+    let (mut test, pod) = open(NEWEST);
+    hold_many(&mut test, pod, "cron/", 0, LONG_MS);
+    let fill = |test: &mut TestTable| {
+        for number in 0..2 * LIMIT {
+            let lock = format!("class{}/a", number % 12);
+            hold(test, pod, &lock, EndCause::Released, 0, 1);
+        }
+    };
+    fill(&mut test);
+    test.granted(pod, &[("cron/now", X)], TRY);
+    fill(&mut test);
+    assert_eq!(records(&test, "cron/now"), 1);
+}
+
+#[test]
+fn no_grant_outlasts_its_end() {
+    let (mut test, pod) = open(NEWEST);
+    let locks = Vec::from_iter((0..LIMIT).map(|it| format!("orders/{it}")));
+    for lock in &locks {
+        test.granted(pod, &[(lock, X)], TRY);
+        test.apply(Command::Break(BreakLock {
+            lock: name(lock),
+            reason: "stuck ".repeat(30).into(),
+            force: true,
+            operator: "admin".into(),
+        }));
+    }
+    let counts = Vec::from_iter(locks.iter().map(|it| records(&test, it)));
+    assert!(counts.is_sorted() && counts[0] == 0, "{counts:?}");
+    for lock in &locks {
+        let newest = test.table.lock_history(&name(lock), None, 1).0.pop();
+        assert!(newest.is_none_or(|it| matches!(it.record.event, HistoryEvent::Ended { .. })));
+    }
 }
 
 #[test]

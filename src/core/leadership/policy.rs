@@ -105,7 +105,8 @@ pub struct LeadershipPolicy {
     is_poll_due: bool,
     needs_new_answers: bool,
     term_began: Instant,
-    leader_changed_at: Instant,
+    /// From this moment, a node that may not lead stands if there is no leader.
+    patience_ends: Instant,
     /// Since when this node has served in this term, perhaps with pauses. A transfer ends that.
     serving_since: Option<Instant>,
     /// Since when a preferred voter could have taken over.
@@ -130,7 +131,7 @@ impl LeadershipPolicy {
             is_poll_due: false,
             needs_new_answers: false,
             term_began: now,
-            leader_changed_at: now,
+            patience_ends: now + config.timings.call_timeout(),
             serving_since: None,
             preferred_since: None,
             next_transfer: now,
@@ -207,8 +208,10 @@ impl LeadershipPolicy {
             (self.term_began, self.serving_since) = (now, None);
             self.needs_new_answers |= self.config.controls_access;
         }
-        if (node.term, node.leader) != (before.term, before.leader) {
-            self.leader_changed_at = now;
+        // A node that already stands does not wait again. The fixed wait would hide Raft's random timeout, so two such nodes
+        // could split the vote in every term.
+        if node.leader != before.leader || node.term != before.term && now < self.patience_ends {
+            self.patience_ends = now + self.config.timings.call_timeout();
         }
         if node.is_serving {
             self.serving_since.get_or_insert(now);
@@ -227,8 +230,7 @@ impl LeadershipPolicy {
     /// Without a leader, even a node that may not lead stands after a while. It may be the only one with all entries, so that
     /// no other can win. As the leader it passes them on, and hands over without serving.
     fn stands_for_election(&self, now: Instant) -> bool {
-        let patience = self.config.timings.call_timeout();
-        let is_needed = self.node.leader.is_none() && now >= self.leader_changed_at + patience;
+        let is_needed = self.node.leader.is_none() && now >= self.patience_ends;
         let may_lead = self.own_report.can_lead
             || is_needed && self.is_copy_checked && !self.node.has_diverged;
         may_lead && !self.gives_way(now)

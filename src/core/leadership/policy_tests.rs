@@ -153,6 +153,24 @@ fn a_node_that_may_not_lead_stands_only_if_no_other_has_won_for_a_while() {
 }
 
 #[test]
+fn a_node_that_may_not_lead_goes_on_standing_after_a_split_vote() {
+    let mut bench = Bench::new();
+    (bench.node.is_elected, bench.node.is_serving) = (false, false);
+    bench.node.obstacles.insert(1, Obstacle::NoRules);
+    bench.node.leader = None;
+    assert!(!bench.run(3).stands_for_election);
+    bench.node.term = 8;
+    assert!(!bench.run(4).stands_for_election, "another node stands");
+    assert!(bench.run(1).stands_for_election);
+    bench.node.term = 9;
+    assert!(bench.run(1).stands_for_election);
+    bench.node.leader = Some(1);
+    bench.run(1);
+    (bench.node.term, bench.node.leader) = (10, None);
+    assert!(!bench.run(3).stands_for_election, "it has handed over");
+}
+
+#[test]
 fn a_slow_leader_that_hands_over_lets_the_others_stand_first() {
     let mut bench = Bench::new();
     bench.round_trip = Duration::from_millis(300);

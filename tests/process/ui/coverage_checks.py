@@ -104,6 +104,23 @@ def claims_are_drawn_and_ranked_from_their_end_records(env):
 
 
 @check
+def wait_whose_end_was_recorded_late_keeps_its_place(env):
+    records = [
+        (70, "late", "shipping", "queued", {}),  # its sidecar restarts, and measures only the rest
+        (60, "late", "billing", "granted", {}),
+        (59, "late", "checkout", "queued", {}),
+        (57, "late", "billing", "ended", {"cause": "released"}),
+        (57, "late", "reports", "granted", {}),
+        (53, "late", "checkout", "left", {"cause": "cancelled", "waited_ms": 3_000}),
+        (52, "late", "shipping", "left", {"cause": "cancelled", "waited_ms": 4_000}),
+        (50, "late", "reports", "ended", {"cause": "released"}),
+    ]
+    with open_page(env.browser, env.sidecar_1) as ui:
+        show_made_up_history(ui, "late", records)
+        wait_until_equal([["reports", 5_000, "late"], ["billing", 2_000, "late"]], lambda: ranking(ui))
+
+
+@check
 def claim_without_a_start_counts_only_known_time(env):
     state = {"name": "stuck", "holders": [made_up_claim("refunds")], "holder_count": 1, "queue": [made_up_claim("checkout")], "queue_length": 1}
     with open_page(env.browser, env.sidecar_1) as ui:

@@ -32,6 +32,8 @@ import { timeOf } from './feed.js';
 
 /** Without a `queued` record, a shorter `waited_ms` may be only the time that the request took. */
 const CERTAIN_WAIT_MS = 1_000;
+/** A stalled log records the end of a wait late. Beyond this, `waited_ms` more likely lacks the time before a sidecar's restart. */
+const LATE_RECORD_MS_MAX = 5_000;
 
 /** @type {Record<string, string | undefined>} */
 const MARK_OF_CAUSE = {
@@ -143,7 +145,9 @@ function waitOf({ queued, granted, ended }, completeFrom) {
   if (!queued && !left && !granted?.waited_ms && !hasLostStart) return undefined;
   if (left?.refused_tries) return { kind: 'tries', start: end - (duration ?? 0), end, count: left.refused_tries };
   const queuedAt = queued?.time ? timeOf(queued) - (queued.waited_ms ?? 0) : -Infinity;
-  return { kind: 'wait', start: duration ? end - duration : queuedAt, end, duration, cause: left?.cause };
+  const start = duration ? end - duration : queuedAt;
+  const delay = left && !granted && start > queuedAt && start - queuedAt <= LATE_RECORD_MS_MAX ? start - queuedAt : 0;
+  return { kind: 'wait', start: start - delay, end: end - delay, duration, cause: left?.cause };
 }
 
 /**

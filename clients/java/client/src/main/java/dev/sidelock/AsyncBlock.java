@@ -96,7 +96,7 @@ final class AsyncBlock<T> {
         isStageComplete = true;
         var failure = LockException.isSignal(error, lock) ? null : error;
         boolean wasHeld = !lock.isLost(); // now, because the release may have to wait for a worker
-        lock.inBackground(() -> lock.afterWork(wasHeld, release))
+        lock.onWorker(() -> lock.afterWork(wasHeld, release))
             .whenCompleteAsync((done, releaseFailure) -> complete(value, failure == null ? releaseFailure : failure), Threads.POOL);
     }
 

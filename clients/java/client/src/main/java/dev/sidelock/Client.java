@@ -191,7 +191,7 @@ public final class Client implements AutoCloseable {
      * The call shares no owner with other blocks, so deadlocks are found only if you state one.
      */
     public <T> CompletableFuture<T> withLockAsync(Request request, Work<? extends CompletionStage<T>, ?> work) {
-        return startAsync(request, pending -> AsyncBlock.run(pending.result, work));
+        return startAsync(request, pending -> AsyncBlock.run(pending.resultOnWorker(), work));
     }
 
     private <T> CompletableFuture<T> startAsync(Request request, Function<PendingLock, CompletableFuture<T>> resultOf) {

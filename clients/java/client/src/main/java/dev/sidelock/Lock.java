@@ -140,9 +140,10 @@ public final class Lock implements AutoCloseable {
     }
 
     /** Sends a short request on a worker. The app's callbacks of the result run elsewhere. */
-    CompletableFuture<Void> inBackground(Runnable request) {
-        return CompletableFuture.runAsync(request, claim.workers()).whenCompleteAsync((done, error) -> {}, Threads.POOL);
-    }
+    CompletableFuture<Void> inBackground(Runnable request) { return onWorker(request).whenCompleteAsync((done, error) -> {}, Threads.POOL); }
+
+    /** Saves a change of threads, but the callbacks of the result must not block. */
+    CompletableFuture<Void> onWorker(Runnable request) { return CompletableFuture.runAsync(request, claim.workers()); }
 
     /** A release from elsewhere. */
     void stopAndFree(String reason, Duration patience) { stopAndFree(reason, patience, !holdsUpWork()); }

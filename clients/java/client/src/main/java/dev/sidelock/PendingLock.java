@@ -20,6 +20,8 @@ final class PendingLock {
     /** The release of the last grant that nobody wanted. */
     private volatile CompletableFuture<Void> declined = CompletableFuture.completedFuture(null);
     private volatile Supplier<CompletableFuture<Void>> onGrant = () -> null;
+    /** Completes the result with a grant. */
+    private volatile Executor deliverer = Threads.POOL;
 
     private interface Step {
         void run() throws InterruptedException;
@@ -33,6 +35,12 @@ final class PendingLock {
 
     /** Unless the hook returns null, the grant is given back. A new claim begins when the hook's future completes. */
     void askBeforeGrant(Supplier<CompletableFuture<Void>> hook) { onGrant = hook; }
+
+    /** Saves a change of threads, but the callbacks of the result must not block. Call it before {@link #start}. */
+    CompletableFuture<Lock> resultOnWorker() {
+        deliverer = Runnable::run;
+        return result;
+    }
 
     void start() { run(this::takeSlot); }
 
@@ -60,7 +68,7 @@ final class PendingLock {
             next(CompletableFuture.allOf(declined, pause), this::restart);
             return;
         }
-        Threads.POOL.execute(() -> {
+        deliverer.execute(() -> {
             if (!result.complete(lock)) lock.releaseUnused().whenComplete((done, error) -> undone.complete(null));
         });
     }

@@ -374,6 +374,11 @@ impl Claims {
     /// Moves ended claims for which nothing is left to do to the tombstones, and forgets expired tombstones.
     pub fn create_tombstones(&mut self, now: Instant) {
         for key in std::mem::take(&mut self.tombstone_candidates) {
+            // The state directory must get the end first, or a later process would let the claim go on.
+            if self.unsaved.changed.contains(&key) {
+                self.tombstone_candidates.push(key);
+                continue;
+            }
             // A claim that cannot move yet is a candidate again later, or is forgotten by its timer.
             let is_done = self.get(key).is_some_and(|claim| {
                 claim.has_ended()

@@ -223,6 +223,7 @@ fn used_ids_stay_used_up_after_a_restart_however_often_one_was_read() {
         let name = format!("c{n}");
         bench.claim_granted(&name, request("a"), n + 2);
         bench.release_and_apply(&name).expect("held until now");
+        bench.manager.take_records();
         for _ in 0..3 {
             bench.view("long");
         }
@@ -252,6 +253,8 @@ fn ids_that_a_delete_used_up_stay_used_up_after_a_restart() {
         bench.release("unknown"),
         Completion::Ready(Err(_))
     ));
+    bench.manager.take_records();
+    bench.pass(1);
     let mut next = restarted(&bench);
     for name in ["waited", "unknown"] {
         let again = next.claim_now(name, request("a"));

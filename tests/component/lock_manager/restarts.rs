@@ -1,6 +1,6 @@
 //! Rules for restarted processes whose breach the simulation finds only in one of several hundred seeds.
 
-use sidelock_sidecar::recovery::record::SavedState;
+use sidelock_sidecar::recovery::record::{SavedPhase, SavedState};
 use sidelock_sidecar::service::{ClaimError, ClaimRequest};
 use sidelock_table::id::{OwnerId, Seq};
 
@@ -44,6 +44,21 @@ fn the_number_of_a_request_that_was_never_applied_leaves_the_state_file() {
         saved.apply(record);
     }
     assert_eq!(saved.claims[&id("c")].seq, None);
+}
+
+#[test]
+fn an_end_reaches_the_state_file_although_the_claim_could_become_a_tombstone_first() {
+    let mut bench = with_state_dir();
+    bench.release("unknown");
+    bench.manager.advance(bench.now());
+    let mut saved = SavedState::default();
+    for record in bench.manager.take_records() {
+        saved.apply(record);
+    }
+    assert!(matches!(
+        saved.claims[&id("unknown")].phase,
+        SavedPhase::Ended(_)
+    ));
 }
 
 #[test]

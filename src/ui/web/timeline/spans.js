@@ -32,7 +32,10 @@ import { timeOf } from './feed.js';
 
 /** Without a `queued` record, a shorter `waited_ms` may be only the time that the request took. */
 const CERTAIN_WAIT_MS = 1_000;
-/** A stalled log records the end of a wait late. Beyond this, `waited_ms` more likely lacks the time before a sidecar's restart. */
+/**
+ * A slow commit dates the end of a wait too late, so the wait is moved back to its `queued` record, by at most this much.
+ * A greater difference suggests that the sidecar has restarted, and has measured only the rest of the wait.
+ */
 const LATE_RECORD_MS_MAX = 5_000;
 
 /** @type {Record<string, string | undefined>} */

@@ -142,7 +142,7 @@ public final class Lock implements AutoCloseable {
     /** Sends a short request on a worker. The app's callbacks of the result run elsewhere. */
     CompletableFuture<Void> inBackground(Runnable request) { return onWorker(request).whenCompleteAsync((done, error) -> {}, Threads.POOL); }
 
-    /** Saves a change of threads, but the callbacks of the result must not block. */
+    /** Like {@link #inBackground}, with one thread switch less. The result's callbacks run on the worker, so they must not block. */
     CompletableFuture<Void> onWorker(Runnable request) { return CompletableFuture.runAsync(request, claim.workers()); }
 
     /** A release from elsewhere. */

@@ -36,7 +36,7 @@ final class PendingLock {
     /** Unless the hook returns null, the grant is given back. A new claim begins when the hook's future completes. */
     void askBeforeGrant(Supplier<CompletableFuture<Void>> hook) { onGrant = hook; }
 
-    /** Saves a change of threads, but the callbacks of the result must not block. Call it before {@link #start}. */
+    /** Makes the worker complete the result, which avoids a thread switch. Callbacks must not block. Call it before {@link #start}. */
     CompletableFuture<Lock> resultOnWorker() {
         deliverer = Runnable::run;
         return result;

@@ -52,6 +52,7 @@ pub fn root_store(authorities: &[CertificateDer<'static>]) -> Result<RootCertSto
 }
 
 /// Ring is small, and needs only a C compiler.
+#[expect(deprecated, reason = "only aws-lc has post-quantum key exchange")]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

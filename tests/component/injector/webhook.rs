@@ -18,6 +18,7 @@ use sidelock::injector::webhook::server;
 use sidelock::injector::webhook::server::{Config, ShutdownTokens};
 use sidelock::injector::webhook::tls_files;
 use sidelock::platform::file_descriptors;
+use sidelock::tls::pem::crypto_provider;
 use sidelock_testkit::cluster::wait::in_time;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,7 +26,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::version::TLS13;
@@ -91,7 +91,7 @@ impl Webhook {
         let mut roots = RootCertStore::empty();
         let chain = CertificateDer::from_pem_slice(self.chain.as_bytes()).expect("PEM");
         roots.add(chain).expect("a certificate");
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&TLS13])
             .expect("a version")
             .with_root_certificates(roots)
@@ -355,7 +355,7 @@ async fn api_server(folder: &Path, responses: Vec<&'static str>) -> ApiServer {
     std::fs::write(folder.join("token"), "abc\n").expect("written");
     let chain = CertificateDer::from_pem_slice(chain.as_bytes()).expect("PEM");
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("PEM");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
         .expect("a version")
         .with_no_client_auth()

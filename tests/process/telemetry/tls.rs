@@ -113,8 +113,11 @@ fn write_certificates(folder: &std::path::Path) -> ServerConfig {
     let parse = |text: &str| pem::parse_certificates(text.as_bytes()).expect("PEM");
     let roots = Arc::new(pem::root_store(&parse(&authority.pem)).expect("an authority"));
     let key = pem::parse_key(own.key_pem.as_bytes()).expect("PEM");
-    ServerConfig::builder()
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(roots).build().expect("roots"))
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, pem::crypto_provider());
+    ServerConfig::builder_with_provider(pem::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has them")
+        .with_client_cert_verifier(verifier.build().expect("roots"))
         .with_single_cert(parse(&own.pem), key)
         .expect("they match")
 }

@@ -444,14 +444,33 @@ impl RaftGroup {
     async fn confirmed_read_position(&self) -> Result<LogId, ReadError> {
         // Within the lease, openraft names the position at once. Our own heartbeats then confirm it.
         let position = self.read_position().await?;
-        let (vote, membership) = self.vote_and_membership().await?;
-        if vote.leader_id.term != position.leader_id.term {
-            return Err(ReadError::NotLeader);
-        }
         let mut confirmer = self.0.read_confirmer.lock().await;
-        let confirmed = confirmer.confirm(vote, &membership).await;
-        confirmed.map_err(|Deposed| ReadError::NotLeader)?;
-        Ok(position)
+        loop {
+            let members_changed = self.next_membership_change();
+            let (vote, membership) = self.vote_and_membership().await?;
+            if vote.leader_id.term != position.leader_id.term {
+                return Err(ReadError::NotLeader);
+            }
+            tokio::select! {
+                biased;
+                confirmed = confirmer.confirm(vote, &membership) => {
+                    return confirmed.map(|()| position).map_err(|Deposed| ReadError::NotLeader);
+                }
+                // The former voters may lack a quorum, and all later reads wait for this one.
+                () = members_changed => {}
+            }
+        }
+    }
+
+    /// Ends when the membership differs from the one at this call, or when the group has stopped.
+    fn next_membership_change(&self) -> impl Future<Output = ()> {
+        let mut server = self.0.raft.server_metrics();
+        let known = *server.borrow_watched().membership_config.log_id();
+        async move {
+            while *server.borrow_watched().membership_config.log_id() == known
+                && server.changed().await.is_ok()
+            {}
+        }
     }
 
     /// Returns the last committed entry of this leader, or else the first of its term, once the entry is applied.

@@ -80,6 +80,8 @@ struct IdentityState {
     own: ClusterLineage,
     /// See [`ClusterFamily`].
     fleet: Vec<Arc<str>>,
+    /// Whether an operator has removed the cluster from its fleet.
+    is_retired: bool,
     /// The id of the cluster that has taken the place of this one in the fleet.
     replacement: Option<Arc<str>>,
     /// The latest log entry that the cluster has reported as committed. A leader that lacks it refuses this sidecar.
@@ -112,6 +114,12 @@ impl ClusterIdentity {
     /// Empty until a node has answered.
     pub fn id(&self) -> Arc<str> {
         self.lock().own.id.clone()
+    }
+
+    /// `None` until a node has answered, and for a cluster that has left its fleet, which never has a lock again.
+    pub fn id_if_in_use(&self) -> Option<Arc<str>> {
+        let state = self.lock();
+        Some(state.own.id.clone()).filter(|id| !id.is_empty() && !state.is_retired)
     }
 
     pub fn family(&self) -> ClusterFamily {
@@ -159,6 +167,7 @@ impl ClusterIdentity {
             && let Some(fleet) = fleet_of(frame)
         {
             state.fleet = fleet;
+            state.record_retirement(frame.fleet.as_ref().is_some_and(|it| it.retired));
         }
         let commit = frame.last_commit.filter(|_| origin != NodeOrigin::Other);
         if let Some(commit) = commit.filter(|it| it.index > state.last_commit.index) {
@@ -174,6 +183,13 @@ impl ClusterIdentity {
 }
 
 impl IdentityState {
+    fn record_retirement(&mut self, is_retired: bool) {
+        if is_retired && !self.is_retired {
+            tracing::info!(cluster_id = %self.own.id, "cluster has left its fleet");
+        }
+        self.is_retired |= is_retired;
+    }
+
     fn origin_of(&self, frame: &v1::CoreFrame) -> NodeOrigin {
         let (own, theirs) = (&self.own, frame.cluster_id.as_str());
         let descends_from = |id: &str| frame.predecessors.iter().any(|it| it == id);

@@ -342,8 +342,8 @@ fn expected_cluster<H: StreamHost>(host: &H, address: &str) -> Option<AsciiMetad
     let members = host.node_directory().members();
     let is_expected =
         members.iter().any(|(_, at)| **at == *address) || host.known_leader().is_none();
-    let id = AsciiMetadataValue::try_from(&*host.cluster_identity().id()).ok()?;
-    (is_expected && !id.is_empty()).then_some(id)
+    let id = host.cluster_identity().id_if_in_use()?;
+    is_expected.then_some(AsciiMetadataValue::try_from(&*id).ok()?)
 }
 
 /// Nodes before 0.5.0 state no version.

@@ -7,7 +7,7 @@ use sidelock_testkit::cluster::pod::Pod;
 use sidelock_testkit::cluster::proxy::Proxy;
 use sidelock_testkit::cluster::test_cluster::TestCluster;
 
-use super::operator::{fleet, run, single_node};
+use super::operator::{fleet, run, single_node, succeed};
 use super::restores::{assert_token_rises, backup, restore};
 
 /// A longer election timeout lengthens the founding delay, which a busy machine needs.
@@ -179,6 +179,20 @@ async fn a_sidecar_whose_cluster_works_lets_the_next_one_form() {
     next.enable_founding_delay();
     next.start_founders();
     pod.until_logged(&cluster_id(&next).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_nodes_of_a_cluster_that_has_left_its_fleet_can_form_a_new_one() {
+    let (main, mut eu) = fleet().await;
+    let pod = eu.pod().start().await;
+    succeed(&main, 1, &["fleet", "remove", "eu"]);
+    pod.until_logged("cluster has left its fleet").await;
+    eu.enable_founding_delay();
+    eu.kill(1);
+    eu.wipe(1);
+    eu.start_member(1, &LONG_FOUNDING_DELAY);
+    pod.until_logged(&cluster_id(&eu).await).await;
+    assert_eq!(decision(&pod, "{eu}/a").await, 201);
 }
 
 #[tokio::test(flavor = "multi_thread")]

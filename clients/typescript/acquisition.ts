@@ -122,6 +122,7 @@ export class Acquisition {
     const { sidecar, renewer } = this.#keeper;
     const signal = this.#signal;
     let expected: { stream: ClientStream; requestId: string } | undefined;
+    let stopListening: (() => void) | undefined;
     try {
       const [stream, reply] = await sidecar.gate("claim").pass({ timeoutMs: this.#timeoutMs, signal }, async (timeoutMs) => {
         const stream = renewer.stream ?? (await unlessAborted(renewer.open(), signal));
@@ -133,11 +134,14 @@ export class Acquisition {
       if (!reply) return await this.#put(stream, this.#timeoutMs);
       if (!expected || reply.status !== 202) return reply;
       this.#keeper.expectOutcome(this.#claim, Number(this.#fields.ttl_ms));
+      // Before `abort` returns, because the app may release the lock next.
+      stopListening = signal && onAbort(signal, () => renewer.cancelWait(this.#claim.id));
       return await stream.outcome(expected.requestId, { timeoutMs: this.#timeoutMs, signal });
     } catch (error) {
       this.#mayWaitOnStream ||= expected !== undefined;
       throw error;
     } finally {
+      stopListening?.();
       expected?.stream.forget(expected.requestId);
     }
   }

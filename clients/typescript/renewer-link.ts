@@ -1,5 +1,6 @@
 /** The app's side of a renewer, which runs in the worker thread, or else in the app's event loop. */
 import { MessageChannel, type MessagePort, receiveMessageOnPort, type Worker } from "node:worker_threads";
+import { Cancellations } from "./cancellations.js";
 import { TableWriter } from "./claim-table.js";
 import { monotonic } from "./clock.js";
 import { fromPlain, LockLost, NoAnswer } from "./errors.js";
@@ -25,6 +26,7 @@ interface Opening {
 /** The renewer starts with the first stream, and ends when `idle` says so. */
 export class RenewerLink implements ThreadUser {
   readonly idle = new IdleWatch(() => this.#stop());
+  readonly cancellations = new Cancellations();
   /** The claims that the renewer keeps. */
   table = this.#newTable();
   readonly #sidecar: Sidecar;
@@ -66,6 +68,11 @@ export class RenewerLink implements ThreadUser {
   close(clientId: string): void {
     this.#endStream(clientId);
     this.send({ kind: "close", clientId });
+  }
+
+  cancelWait(claimId: string): void {
+    if (this.#streams.size) this.cancellations.add(claimId);
+    this.send({ kind: "abandon", claimId });
   }
 
   send(command: Command): void {
@@ -121,6 +128,7 @@ export class RenewerLink implements ThreadUser {
 
   #endStreams(): void {
     for (const clientId of this.#streams.keys()) this.#endStream(clientId);
+    this.cancellations.settleAll();
   }
 
   #renewInThread(worker: Worker): void {
@@ -165,6 +173,9 @@ export class RenewerLink implements ThreadUser {
         this.#endStream(report.clientId);
         this.#sidecar.closeIdle(); // they may be dead too
         this.#sidecar.warnOfBreak(report.cause);
+        break;
+      case "abandoned":
+        this.cancellations.settle(report.claimIds);
         break;
       case "extended":
         for (const [claimId, safeForMs] of Object.entries(report.safeForMs)) this.#listener.extended(claimId, report.asked, safeForMs);

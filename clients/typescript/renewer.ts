@@ -32,6 +32,8 @@ export type Report =
   | { kind: "broke"; clientId: string; cause: string }
   /** The body is text, which passes between threads faster than objects. */
   | ({ kind: "outcome"; clientId: string; requestId: string } & Reply)
+  /** The sidecar knows of these `abandon` commands, or their stream is gone. */
+  | { kind: "abandoned"; claimIds: string[] }
   | { kind: "extended"; asked: number; safeForMs: Record<string, number> }
   | { kind: "ended"; claimId: string; reason: string };
 
@@ -221,7 +223,7 @@ export class Renewer {
     this.#due = Infinity;
     this.#isRenewing = true;
     this.#scan();
-    if (!this.#streams.clientId) this.#abandoned = []; // nothing keeps them alive
+    if (!this.#streams.clientId) this.#settleAbandoned(Infinity); // nothing keeps them alive
     const now = monotonic();
     const ripe = this.#live().filter((claim) => claim.ripe <= now);
     for (const claim of ripe) claim.plan(); // before the request, so that a `rebind` during it is not overwritten
@@ -238,6 +240,11 @@ export class Renewer {
     this.#renewBy(due);
   }
 
+  #settleAbandoned(count: number): void {
+    const claimIds = this.#abandoned.splice(0, count);
+    if (claimIds.length) this.#report({ kind: "abandoned", claimIds });
+  }
+
   async #renew(claims: Schedule[]): Promise<void> {
     const [granted, waiting] = [claims.filter((claim) => claim.isGranted), claims.filter((claim) => !claim.isGranted)];
     const clientId = granted.length ? await this.#streams.open() : this.#streams.clientId;
@@ -245,7 +252,7 @@ export class Renewer {
     await this.#renewAll(clientId, granted, true);
     const abandon = this.#abandoned.slice(0, BATCH_MAX);
     if (abandon.length) await this.#send(clientId, { abandon });
-    this.#abandoned.splice(0, abandon.length);
+    this.#settleAbandoned(abandon.length);
     // These may have a grant that the app has not read yet.
     await this.#renewAll(clientId, waiting, false);
   }

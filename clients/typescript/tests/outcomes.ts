@@ -94,6 +94,20 @@ for (const durable of [false, true]) {
   });
 }
 
+test("a release waits for an earlier cancellation, but not for ever", async (t) => {
+  const stop = new AbortController();
+  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const held = await client.lock("a", { durable: true, ttlMs: 600_000 });
+  const call = assert.rejects(client.lock("a", { waitMs, signal: stop.signal }), { name: "AbortError" });
+  await until(() => seen.accepted);
+  await client.read("a"); // lets the call read its 202
+  const began = performance.now();
+  stop.abort();
+  await held.release();
+  assert.ok(performance.now() - began > 200);
+  await call;
+});
+
 test("an outcome can be a refusal, with its holder", async (t) => {
   await server.hold("a");
   const { client, seen } = await startProxy(t);

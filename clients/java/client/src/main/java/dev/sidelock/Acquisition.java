@@ -38,7 +38,7 @@ final class Acquisition {
     private final CompletableFuture<Void> testEnd;
     private long began = System.nanoTime();
     /** Null until the first attempt, and after the claim was given back. */
-    private KeptClaim claim;
+    private volatile KeptClaim claim;
     private final Outage outage = new Outage();
     private Duration pause;
     /** The present wait between two steps, or the last one. */
@@ -62,7 +62,7 @@ final class Acquisition {
     /** Whether the sidecar may have the claim, now and before the last attempt. */
     private boolean mayExist, existedBefore;
     /** Whether the sidecar may have a request that no closed connection cancels. */
-    private boolean mayWaitOnStream;
+    private volatile boolean mayWaitOnStream;
 
     Acquisition(Keeper keeper, Request request, Map<String, Object> origin, String headers, KeptClaim.ReentryKey reentry,
                 Thread owner) {
@@ -302,6 +302,12 @@ final class Acquisition {
             if (!error.isOverloaded()) throw error;
         }
         return keeper.sidecar.renewGrant(granted.id()); // a full sidecar of any release admits this
+    }
+
+    /** Any thread may call this before {@link #giveBack}, so that the caller's next release comes after the cancellation. */
+    void cancelWait() {
+        var unused = claim;
+        if (unused != null && mayWaitOnStream) keeper.cancelWait(unused);
     }
 
     /** Ends the attempt, and undoes a claim that the caller does not get. */

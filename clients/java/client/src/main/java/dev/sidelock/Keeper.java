@@ -26,6 +26,8 @@ final class Keeper {
     private static final int SENDERS_MAX = 8;
     /** How long a release is repeated that nobody waits for. */
     private static final Duration CLEANUP_MAX = Duration.ofMinutes(1);
+    /** How long a release waits for cancellations. A sidecar answers much sooner, unless it hangs or has no quorum. */
+    private static final Duration CANCELLATIONS_WAIT_MAX = Duration.ofMillis(250);
     private static final Duration CLOSE_WAIT_MAX = Duration.ofSeconds(1);
     private static final Duration RETIRED_CHECK_EVERY = Duration.ofSeconds(1);
     /** Many programs make a client for each lock. */
@@ -57,6 +59,8 @@ final class Keeper {
     private Future<?> wake;
     private long wakeAt;
     private boolean inRound;
+    /** Completes at the end of the next round that begins; null unless a release waits for that. */
+    private CompletableFuture<Void> awaitedRound;
 
     private Keeper(Endpoint endpoint) {
         this.endpoint = endpoint;
@@ -228,6 +232,18 @@ final class Keeper {
         wakeBy(System.nanoTime());
     }
 
+    /** A release that overtook a cancellation would give its lock to a caller that has gone. */
+    void awaitCancellations() {
+        CompletableFuture<Void> round;
+        synchronized (this) {
+            if (abandoned.isEmpty()) return;
+            if (awaitedRound == null) awaitedRound = new CompletableFuture<>();
+            round = awaitedRound;
+            wakeBy(System.nanoTime());
+        }
+        Threads.await(round, CANCELLATIONS_WAIT_MAX);
+    }
+
     /** Plans a round, unless one comes earlier. */
     synchronized void wakeBy(long at) {
         if (inRound || wake != null && at - wakeAt >= 0) return;
@@ -239,11 +255,13 @@ final class Keeper {
     private synchronized void beginRound() {
         wake = null;
         if (inRound || claims.isEmpty() && abandoned.isEmpty()) return;
-        Threads.POOL.execute(this::round);
+        var awaited = awaitedRound;
+        Threads.POOL.execute(() -> round(awaited));
+        awaitedRound = null;
         inRound = true;
     }
 
-    private void round() {
+    private void round(CompletableFuture<Void> awaited) {
         try {
             var current = stream();
             Threads.await(current.whenOpen(), Sidecar.ANSWER_MAX);
@@ -258,12 +276,18 @@ final class Keeper {
         } catch (InterruptedException | LockException failed) {
             // The deadlines stand until the next round.
         } finally {
-            endRound();
+            endRound(awaited);
         }
     }
 
-    private synchronized void endRound() {
+    private synchronized void endRound(CompletableFuture<Void> awaited) {
         inRound = false;
+        if (awaited != null) awaited.complete(null);
+        if (awaitedRound != null && abandoned.isEmpty()) {
+            awaitedRound.complete(null);
+            awaitedRound = null;
+        }
+        if (awaitedRound != null) wakeBy(System.nanoTime());
         long now = System.nanoTime(), pause = abandoned.isEmpty() ? Long.MAX_VALUE : 0;
         for (var claim : claims.values()) pause = Math.min(pause, claim.nanosUntilDue(stream, now));
         if (pause != Long.MAX_VALUE) wakeBy(now + Math.max(pause, Sidecar.RETRY.toNanos()));

@@ -30,7 +30,10 @@ final class PendingLock {
     PendingLock(Acquisition acquisition, Keeper keeper) {
         this.acquisition = acquisition;
         this.keeper = keeper;
-        result.whenComplete((lock, error) -> resume.complete(null));
+        result.whenComplete((lock, error) -> {
+            if (error != null) acquisition.cancelWait();
+            resume.complete(null);
+        });
     }
 
     /** Unless the hook returns null, the grant is given back. A new claim begins when the hook's future completes. */

@@ -92,6 +92,17 @@ class OutcomeTest {
         assertTrue(count("\"abandon\"") > 0);
     }
 
+    @Test void a_release_waits_for_an_earlier_cancellation_but_not_for_ever() throws Exception {
+        held.release();
+        var own = client.lock(durable);
+        var waiter = beginWait(durable);
+        change = text -> text.contains("\"abandon\"") ? null : text;
+        long began = System.nanoTime();
+        waiter.cancel(false);
+        own.release();
+        assertTrue(System.nanoTime() - began > Duration.ofMillis(200).toNanos());
+    }
+
     @Test void a_grant_that_crosses_a_cancellation_is_released() throws Exception {
         var waiter = beginWait(durable);
         change = text -> text.contains(OUTCOME) ? null : text;

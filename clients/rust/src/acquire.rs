@@ -1,5 +1,7 @@
 //! Takes a lock. However the call ends, the caller has the lock or nobody has.
 
+use std::future::Future;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -55,10 +57,12 @@ impl Acquisition {
         (Arc::downgrade(&self.session), self.hold.clone())
     }
 
-    pub(crate) async fn run(self) -> Result<Lock, LockError> {
+    /// Boxed, because nested blocks would otherwise get very large. The future's type is hidden, because its depth would count
+    /// against the `recursion_limit` of an app that needs it to be `Send`.
+    pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<Lock, LockError>> + Send>> {
         match test_servers::end_of_test(&self.session.pool.sidecar.url) {
-            Some(end) => race(end, Box::pin(self.acquire())).await,
-            None => self.acquire().await,
+            Some(end) => Box::pin(race(end, Box::pin(self.acquire()))),
+            None => Box::pin(self.acquire()),
         }
     }
 

@@ -117,7 +117,8 @@ impl ClaimRequest {
     ) -> Result<(Grant, Option<Outcome>), Failure> {
         let response = async {
             let Some(outcome) = &mut outcome else { return self.put(&target, &self.headers).await };
-            let (headers, asked) = (self.headers.clone() + &outcome.header(self.pool.claims.size()), Instant::now());
+            let (headers, asked) =
+                (self.headers.clone() + &outcome.header(self.pool.claims.stated_size()), Instant::now());
             let early = async { Ok(Grant { claim: outcome.early_response().await.map_err(Failure::Put)?, asked }) };
             race(self.put(&target, &headers), early).await
         };

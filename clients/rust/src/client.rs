@@ -148,8 +148,7 @@ impl Client {
     }
 
     pub(crate) async fn acquire(&self, request: Request, call_site: &Location<'_>) -> Result<Lock, LockError> {
-        // Boxed, because nested blocks would otherwise get very large.
-        Box::pin(self.acquisition(request, call_site)?.run()).await
+        self.acquisition(request, call_site)?.run().await
     }
 
     pub(crate) fn acquisition(&self, mut request: Request, call_site: &Location<'_>) -> Result<Acquisition, LockError> {

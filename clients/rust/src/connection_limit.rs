@@ -25,8 +25,10 @@ impl ConnectionLimit {
         Self { slots: Arc::new(Semaphore::new(size)), size }
     }
 
-    pub(crate) fn size(&self) -> usize {
-        self.size
+    /// The sidecar lets three quarters of this number wait, which is a few less than half of the slots. So waiting requests fill
+    /// neither half of [`Self::run`]: a new task does not run while its worker blocks on the call.
+    pub(crate) fn stated_size(&self) -> usize {
+        (self.size * 2 / 3).saturating_sub(8).max(self.size / 2)
     }
 
     pub(crate) fn is_reached(&self) -> bool {

@@ -97,7 +97,7 @@ impl Election {
             hold.stopped().await;
             Err(withdrawn())
         };
-        match race(withdrawal, Box::pin(acquisition.run())).await {
+        match race(withdrawal, acquisition.run()).await {
             _ if hold.is_stopped() => Err(withdrawn()),
             result => result,
         }

@@ -1,18 +1,22 @@
 //! The responses that a sidecar sends on the client's stream, so that a waiting call needs no connection.
 
 use std::collections::HashMap;
-use std::future::pending;
+use std::future::{pending, Future};
 use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::mutex::locked;
 use crate::LockError;
 
 /// The requests of one stream that may still get an outcome.
 #[derive(Debug, Default)]
-pub(crate) struct Outcomes(Mutex<State>);
+pub(crate) struct Outcomes {
+    state: Mutex<State>,
+    /// The last `given_up_count` that the keeper has sent to the sidecar.
+    cancelled_count: watch::Sender<u64>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -20,13 +24,15 @@ struct State {
     pending: HashMap<u64, oneshot::Sender<Value>>,
     /// The claims that still wait at the sidecar, although their callers are gone.
     given_up: Vec<String>,
+    /// Of all such claims so far.
+    given_up_count: u64,
     has_ended: bool,
 }
 
 impl Outcomes {
     /// Comes before the request, because the outcome can overtake the 202.
     pub(crate) fn register(self: &Arc<Self>) -> Result<Outcome, LockError> {
-        let (mut state, (send, event)) = (locked(&self.0), oneshot::channel());
+        let (mut state, (send, event)) = (locked(&self.state), oneshot::channel());
         if state.has_ended {
             return Err(stream_ended());
         }
@@ -44,18 +50,31 @@ impl Outcomes {
         }
     }
 
-    pub(crate) fn take_given_up(&self) -> Vec<String> {
-        std::mem::take(&mut locked(&self.0).given_up)
+    /// Also returns the number for [`Self::set_cancelled`].
+    pub(crate) fn take_given_up(&self) -> (Vec<String>, u64) {
+        let mut state = locked(&self.state);
+        (std::mem::take(&mut state.given_up), state.given_up_count)
+    }
+
+    pub(crate) fn set_cancelled(&self, count: u64) {
+        self.cancelled_count.send_replace(count);
+    }
+
+    /// Ends when the waits that were given up until now are cancelled. `None` if they are already.
+    pub(crate) fn cancellations(&self) -> Option<impl Future<Output = ()>> {
+        let count = locked(&self.state).given_up_count;
+        let mut cancelled = (*self.cancelled_count.borrow() < count).then(|| self.cancelled_count.subscribe())?;
+        Some(async move { drop(cancelled.wait_for(|it| *it >= count).await) })
     }
 
     /// Fails all requests, also later ones.
     pub(crate) fn end(&self) {
         // Dropped after the mutex is free, because a waker may drop its task, and so an `Outcome`.
-        let _pending = std::mem::replace(&mut *locked(&self.0), State { has_ended: true, ..State::default() });
+        let _pending = std::mem::replace(&mut *locked(&self.state), State { has_ended: true, ..State::default() });
     }
 
     fn remove(&self, request_id: u64) -> Option<oneshot::Sender<Value>> {
-        locked(&self.0).pending.remove(&request_id)
+        locked(&self.state).pending.remove(&request_id)
     }
 }
 
@@ -103,7 +122,9 @@ impl Outcome {
 impl Drop for Outcome {
     fn drop(&mut self) {
         if let Some((_, claim_id)) = self.outcomes.remove(self.request_id).zip(self.waiting_claim.take()) {
-            locked(&self.outcomes.0).given_up.push(claim_id.to_string());
+            let mut state = locked(&self.outcomes.state);
+            state.given_up.push(claim_id.to_string());
+            state.given_up_count += 1;
         }
     }
 }

@@ -5,6 +5,8 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
@@ -19,7 +21,7 @@ use crate::http::segment;
 use crate::keeper_thread::KeeperThread;
 use crate::mutex::locked;
 use crate::pool::Pool;
-use crate::real_time::{response_timeout, sleep};
+use crate::real_time::{response_timeout, sleep, timeout};
 use crate::retired::RetiredStream;
 use crate::sidecar::{Sidecar, ANSWER_MAX, RETRY};
 use crate::warning::RareWarning;
@@ -37,6 +39,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const CLEANUP_MAX: Duration = Duration::from_secs(60);
 /// So many cancelled claims are deleted at once. Each needs a connection, and an app can cancel thousands.
 const CLEANUPS_MAX: usize = 16;
+/// How long a release waits for cancellations. A sidecar answers much sooner, unless it hangs or has no quorum.
+const CANCELLATIONS_WAIT_MAX: Duration = Duration::from_millis(250);
 /// How long the release of a lost lock waits for the sidecar, which has often caused the loss.
 const LOST_RELEASE_MAX: Duration = Duration::from_millis(500);
 /// The sidecar's limit.
@@ -266,6 +270,11 @@ impl Session {
             None if is_async => ("Prefer: respond-async\r\n", ANSWER_MAX),
             None => ("", ANSWER_MAX),
         };
+        // A release that overtook a cancellation would give its lock to a caller that has gone.
+        let cancellations = locked(&self.state).stream.as_ref().and_then(|it| it.outcomes.as_ref()?.cancellations());
+        if let Some(cancellations) = cancellations.filter(|_| loss.is_none()) {
+            timeout(CANCELLATIONS_WAIT_MAX, cancellations).await.ok();
+        }
         let answer = self.delete(&self.pool, &hold.claim_id(), false, headers, patience).await;
         if is_gone(&answer) {
             hold.set_released();
@@ -325,6 +334,8 @@ impl Session {
                 }
             }
         };
+        // Without its type, for the same reason as in `Acquisition::run`.
+        let attempts: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(attempts);
         let answer = response_timeout(patience, attempts).await;
         let silent = || LockError::unreachable(format!("the sidecar has not answered within {patience:?}"));
         let answer = answer.unwrap_or_else(|_| Err(failure.unwrap_or_else(silent)));
@@ -370,13 +381,15 @@ impl Session {
             (state.stream.clone(), std::mem::take(&mut state.abandoned))
         };
         let Some(stream) = stream else { return Ok(()) };
-        ids.extend(stream.outcomes.iter().flat_map(|outcomes| outcomes.take_given_up()));
+        let (given_up, count) = stream.outcomes.as_ref().map(|it| it.take_given_up()).unwrap_or_default();
+        ids.extend(given_up);
         for batch in ids.chunks(RENEWAL_IDS_MAX) {
             if let Err(error) = self.send_renewal(&stream.client_id, &json!({ "abandon": batch })).await {
                 locked(&self.state).abandoned.extend_from_slice(&ids);
                 return Err(error);
             }
         }
+        stream.outcomes.iter().for_each(|it| it.set_cancelled(count));
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::{pin, Pin};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sidelock_client::{Client, Lock, LockError, Request, FOREVER};
 use tokio::task::JoinHandle;
@@ -81,6 +81,21 @@ async fn a_dropped_call_is_abandoned_and_deleted() {
         relay.has_seen(1, &format!("DELETE {claim}?unused=true")).await;
         await_queue(&client, "a", 0).await;
     }
+}
+
+#[tokio::test]
+async fn a_release_waits_for_an_earlier_cancellation_but_not_for_ever() {
+    let server = Server::start();
+    let url = server.url.clone();
+    let relay = Relay::start(move |request| match request.starts_with("POST /v1/clients/") {
+        true => Route::Unanswered(url.clone()),
+        false => Route::To(url.clone()),
+    });
+    let held = relay.client().lock(endless("a").durable()).await.unwrap();
+    until_accepted(&relay, pin!(relay.client().lock(endless("a")))).await;
+    let began = Instant::now();
+    held.release().await.unwrap();
+    assert!(began.elapsed() > Duration::from_millis(200));
 }
 
 #[test]

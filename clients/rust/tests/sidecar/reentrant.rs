@@ -36,3 +36,26 @@ async fn another_owner_does_not_enter() {
     });
     assert_eq!(outer.await.unwrap().unwrap_err().code, "lock-held");
 }
+
+/// The compiler counts the crate's own futures against the app's `recursion_limit`.
+#[tokio::test]
+async fn a_block_deep_in_an_app_is_still_send() {
+    macro_rules! call_chain {
+        ($last:ident) => {
+            async fn $last(client: &sidelock_client::Client) {
+                client.with_lock("a", |_| async {}).await.unwrap();
+            }
+        };
+        ($outer:ident $inner:ident $($rest:ident)*) => {
+            async fn $outer(client: &sidelock_client::Client) {
+                $inner(client).await;
+            }
+            call_chain!($inner $($rest)*);
+        };
+    }
+    call_chain!(a b c d e f g h i j k l m n o p q r s t u v w);
+    let server = Server::start();
+    let client = server.client();
+    tokio::spawn(async move { a(&client).await }).await.unwrap();
+    assert_eq!(server.client().read("a").await.unwrap().state, "free");
+}

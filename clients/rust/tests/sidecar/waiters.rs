@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use sidelock_client::testing::TestServer;
 use sidelock_client::Client;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -73,6 +74,22 @@ async fn calls_that_are_not_polled_delay_no_other() {
         assert!(poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await.is_pending());
     }
     client.lock("free").await.unwrap();
+}
+
+#[tokio::test]
+async fn waiters_leave_a_slot_for_a_call_that_needs_no_other_task() {
+    let Some(url) = in_child("waiters::waiters_leave_a_slot_for_a_call_that_needs_no_other_task").await else { return };
+    let client = Client::new().url(url);
+    let _held = client.lock(endless("busy")).await.unwrap();
+    let mut waiters = JoinSet::new();
+    for length in 1..=FILES_MAX / 4 {
+        waiters.spawn(client.with_lock(endless("busy"), |_| async {}));
+        await_queue(&client, "busy", length).await;
+    }
+    let tasks = || Handle::current().metrics().num_alive_tasks();
+    let (before, mut call) = (tasks(), Box::pin(client.lock("free")));
+    assert!(poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await.is_pending());
+    assert_eq!(tasks(), before);
 }
 
 #[tokio::test]

@@ -304,6 +304,27 @@ async fn the_waiters_for_one_lock_leave_memory_for_the_next_lock_of_its_holder()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_waiters_of_one_client_leave_places_in_the_queue_for_other_programs() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let mut stream = open(&served, "k").await;
+    occupy(&served, "a").await;
+    let (prefer, body) = (
+        "prefer: stream-outcome=r\r\n",
+        waiter("a", false).to_string(),
+    );
+    for number in 0..=9_000 {
+        let path = format!("/v1/claims/w{number}?client=k");
+        served.send_with("PUT", &path, prefer, &body).await;
+    }
+    let refusal = stream.data_with("request_id").await;
+    assert_eq!(refusal["body"]["code"], "overloaded");
+    until_queued(&served, "a", 9_000).await;
+    let queued = put(&served, "other", json!({"lock": "a", "queue": true})).await;
+    assert_eq!(queued.status, 202, "{}", queued.body);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_preference_that_cannot_be_followed_is_refused() {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;

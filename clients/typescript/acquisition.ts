@@ -35,6 +35,8 @@ export class Acquisition {
   #mayWaitOnStream = false;
   /** In the last attempt. */
   #wasSent = false;
+  /** The last claim whose wait was cancelled. */
+  #cancelled: Claim | undefined;
   /** When the last PUT was sent. */
   #asked = 0;
 
@@ -135,7 +137,7 @@ export class Acquisition {
       if (!expected || reply.status !== 202) return reply;
       this.#keeper.expectOutcome(this.#claim, Number(this.#fields.ttl_ms));
       // Before `abort` returns, because the app may release the lock next.
-      stopListening = signal && onAbort(signal, () => renewer.cancelWait(this.#claim.id));
+      stopListening = signal && onAbort(signal, () => this.#cancelWait());
       return await stream.outcome(expected.requestId, { timeoutMs: this.#timeoutMs, signal });
     } catch (error) {
       this.#mayWaitOnStream ||= expected !== undefined;
@@ -222,8 +224,12 @@ export class Acquisition {
   /** A DELETE that overtakes the claim uses its id up. */
   async #withdraw(): Promise<void> {
     this.#keeper.forget(this.#claim);
-    if (this.#mayWaitOnStream) this.#keeper.renewer.send({ kind: "abandon", claimId: this.#claim.id });
+    if (this.#mayWaitOnStream) this.#cancelWait();
     if (this.#mayExist) await withdraw(this.#keeper.sidecar, `${claimPath(this.#claim.id)}?unused=true`);
+  }
+
+  #cancelWait(): void {
+    if (this.#cancelled !== this.#claim) this.#keeper.renewer.cancelWait((this.#cancelled = this.#claim).id);
   }
 
   #forCaller(error: unknown): unknown {

@@ -29,7 +29,7 @@ impl Table {
         }
         match command {
             FleetCommand::Update(update) => self.update_fleet(context, update)?,
-            FleetCommand::Retire => self.retire()?,
+            FleetCommand::Retire => self.retire(context)?,
             FleetCommand::Close {
                 slot,
                 to,
@@ -122,7 +122,7 @@ impl Table {
         }
     }
 
-    fn retire(&mut self) -> Result<(), FleetError> {
+    fn retire(&mut self, context: &mut ApplyContext) -> Result<(), FleetError> {
         let fleet = self.placement.fleet().ok_or(FleetError::NoFleet)?;
         let mut fleet = fleet.clone();
         let is_away =
@@ -132,7 +132,7 @@ impl Table {
         }
         fleet.is_retired = true;
         self.placement.set_fleet(fleet);
-        self.dirty_keys.insert(StoredKey::Fleet);
+        self.mark_fleet_changed(context);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ import (
 
 const (
 	// The connections for each kind of request, unless a quarter of the limit on open files is less.
-	claimConnectionsMax    = 768
+	claimConnectionsMax    = 256
 	deadlineConnectionsMax = 256
 	releaseConnectionsMax  = 1024
 	// assumedFileLimit applies if the system does not report a limit on open files.

@@ -18,7 +18,7 @@ export const ANSWER_MAX_MS = 5_000;
 export const RETRY_MS = 50;
 
 /** The most connections for each kind of request that comes in bursts. With a limit each, a holder never waits behind new claims. */
-const CONNECTIONS_MAX = { claim: 768, deadline: 256, release: 1024, withdrawal: 16 };
+const CONNECTIONS_MAX = { claim: 256, deadline: 256, release: 1024, withdrawal: 16 };
 type Burst = keyof typeof CONNECTIONS_MAX;
 
 const NO_STREAM = "it accepts connections, but its event stream does not begin";

@@ -17,7 +17,7 @@ if sys.platform != "win32":
 
 Kind = Literal["claim", "deadline", "release"]
 
-CONNECTIONS_MAX: dict[Kind, int] = {"claim": 768, "deadline": 256, "release": 1024}
+CONNECTIONS_MAX: dict[Kind, int] = {"claim": 256, "deadline": 256, "release": 1024}
 FILES_DIVISOR = 4  # each kind leaves the other files to the app and to the other kinds
 
 

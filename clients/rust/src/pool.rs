@@ -18,7 +18,7 @@ use crate::sidecar::{in_time, Sidecar};
 use crate::LockError;
 
 const IDLE_CONNECTIONS_MAX: usize = 32;
-const CLAIM_CONNECTIONS_MAX: usize = 1_024;
+const CLAIM_CONNECTIONS_MAX: usize = 256;
 const DEADLINE_CONNECTIONS_MAX: usize = 256;
 const RELEASE_CONNECTIONS_MAX: usize = 1_024;
 

@@ -19,7 +19,7 @@ final class Sidecar {
 
     final Transport transport;
     /** The requests that come in bursts. Each kind has its own limit, so that a holder never waits behind new claims. */
-    final ConnectionLimit claims = new ConnectionLimit(768);
+    final ConnectionLimit claims = new ConnectionLimit(256);
     private final ConnectionLimit deadlines = new ConnectionLimit(256), releases = new ConnectionLimit(1024);
 
     Sidecar(Transport transport) { this.transport = transport; }

@@ -341,8 +341,8 @@ impl LeaderTelemetry {
         let Some((since, exemplar)) = state.waits.finish(entry, record) else {
             return;
         };
-        // A sidecar has made this grant in a turn, some time ago, and has measured the hand-over.
-        if record.details.is_delegation && entry.table.claim(record.claim).is_none() {
+        // The sidecar has measured the hand-over.
+        if entry.is_served_in_turn(record) {
             let waited = Duration::from_millis(record.details.waited_ms.into());
             return self.0.metrics.record_wait(waited, &exemplar);
         }

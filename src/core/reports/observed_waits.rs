@@ -38,6 +38,28 @@ pub struct AppliedEntry<'a> {
     pub times: &'a TableTimes,
 }
 
+impl AppliedEntry<'_> {
+    /// Whether a sidecar has made the grant of this record in a turn, some time ago.
+    pub(super) fn is_served_in_turn(&self, grant: &HistoryRecord) -> bool {
+        grant.details.is_delegation && self.table.claim(grant.claim).is_none()
+    }
+
+    /// A delegation reports its grants and holds late.
+    fn time_of(&self, record: &HistoryRecord) -> Instant {
+        let unix_ms = record.details.time.unix_ms().unwrap_or(self.unix_ms);
+        let age = Duration::from_millis(self.unix_ms.saturating_sub(unix_ms));
+        earlier_by(self.now, age)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WaitStage {
+    NotGranted,
+    Granted,
+    /// In a turn, at this time. The lock's holders since then are the waiter itself and those behind it.
+    Served(Instant),
+}
+
 pub struct DueReport {
     pub session: SessionId,
     pub report: WaitReport,
@@ -139,7 +161,12 @@ impl ObservedWaits {
         record: &HistoryRecord,
     ) -> Option<(Instant, String)> {
         let is_granted = matches!(record.event, HistoryEvent::Granted { .. });
-        let blame = self.report(entry, record.claim, is_granted);
+        let stage = match is_granted {
+            true if entry.is_served_in_turn(record) => WaitStage::Served(entry.time_of(record)),
+            true => WaitStage::Granted,
+            false => WaitStage::NotGranted,
+        };
+        let blame = self.report(entry, record.claim, stage);
         let wait = self.remove(record.claim).filter(|it| !it.is_standby)?;
         let reported = Some(reported_wait(record)).filter(|it| !it.is_zero());
         let waited = reported.unwrap_or(entry.now.since(wait.since));
@@ -181,12 +208,7 @@ impl ObservedWaits {
         else {
             return;
         };
-        // A delegation reports its holds late.
-        let ended_ms = record.details.time.unix_ms().unwrap_or(entry.unix_ms);
-        let end = earlier_by(
-            entry.now,
-            Duration::from_millis(entry.unix_ms.saturating_sub(ended_ms)),
-        );
+        let end = entry.time_of(record);
         for lock in record
             .locks
             .iter()
@@ -251,7 +273,7 @@ impl ObservedWaits {
         self.forget_missed_ends(entry.table);
         self.recount_joint_waiters(entry);
         for claim in std::mem::take(&mut self.outdated) {
-            self.report(entry, claim, false);
+            self.report(entry, claim, WaitStage::NotGranted);
         }
         std::mem::take(&mut self.reports)
     }
@@ -369,11 +391,15 @@ impl ObservedWaits {
         }
     }
 
-    fn report(&mut self, entry: AppliedEntry, claim: ClaimRef, is_granted: bool) -> Option<Blame> {
+    fn report(&mut self, entry: AppliedEntry, claim: ClaimRef, stage: WaitStage) -> Option<Blame> {
         let (wait, now) = (self.waits.get(&claim)?, entry.now);
-        let lasting = self.lasting_holds(entry, claim, wait);
-        let blame = self.holds.blame(&wait.locks, wait.since, now, &lasting);
-        let holder = lasting.into_iter().next().filter(|_| !is_granted);
+        let (end, lasting) = match stage {
+            WaitStage::Served(at) => (at, Vec::new()),
+            _ => (now, self.lasting_holds(entry, claim, wait)),
+        };
+        let blame = self.holds.blame(&wait.locks, wait.since, end, &lasting);
+        let holder = lasting.into_iter().next();
+        let holder = holder.filter(|_| stage == WaitStage::NotGranted);
         let lease_age = |at| entry.times.applied().min_age(now, at);
         let report = WaitReport {
             claim_id: wait.claim_id.clone(),

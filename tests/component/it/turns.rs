@@ -74,3 +74,40 @@ async fn the_order_the_history_and_the_contention_of_turns_are_what_the_apps_saw
         "{waited_ms}: {contention}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_of_a_turn_is_blocked_by_an_earlier_holder() {
+    let cluster = Cluster::start().await;
+    let (served, other) = (cluster.serve().await, cluster.serve_another("other").await);
+    let holder = put(&other, "holder", json!({"lock": "a", "ttl_ms": 600_000})).await;
+    assert_eq!(holder.status, 201);
+    let slow_job = async |place: u64| {
+        let id = format!("job-{place}");
+        until_queued_at_least(&other, place).await;
+        let claim = put(&served, &id, json!({"lock": "a", "wait_ms": 60_000})).await;
+        assert_eq!(claim.status, 201, "{}", claim.body);
+        // The turn then lasts longer than any of its holds.
+        tokio::time::sleep(std::time::Duration::from_millis(15)).await;
+        assert_eq!(delete(&served, &id).await.status, 204);
+    };
+    let start = async {
+        until_queued(&other, "a", 4).await;
+        assert_eq!(delete(&other, "holder").await.status, 204);
+    };
+    tokio::join!(futures::future::join_all((0..4).map(slow_job)), start);
+    // A read waits for the end of the turn.
+    current(|| get(served.addr, "/v1/locks/a/history")).await;
+
+    let order = ["holder", "job-0", "job-1", "job-2", "job-3"];
+    let place_of = |id: &Value| order.iter().position(|it| id == it).unwrap();
+    for scope in ["cluster", "pod"] {
+        let path = format!("/v1/contention?scope={scope}");
+        let contention = get(served.addr, &path).await.json();
+        let samples = contention["items"][0]["samples"].as_array().unwrap();
+        assert_eq!(samples.len(), 4, "{contention}");
+        for sample in samples {
+            let (waiter, blocker) = (place_of(&sample["claim_id"]), place_of(&sample["behind"]));
+            assert!(blocker < waiter, "{scope}: {sample}");
+        }
+    }
+}

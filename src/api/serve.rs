@@ -25,6 +25,7 @@ const LIMITS: ServerLimits = ServerLimits {
     shutdown_grace: limits::SHUTDOWN_GRACE,
     fits_reserve,
     connections_exhausted,
+    is_renewal: |uri| uri.path().starts_with("/v1/clients/") && uri.path().ends_with("/renew"),
 };
 
 /// Serves until `shutdown` completes. Active requests then have `limits::SHUTDOWN_GRACE` to finish, while event streams

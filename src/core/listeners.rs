@@ -70,6 +70,7 @@ pub(super) const HTTP_LIMITS: ServerLimits = ServerLimits {
     check_interval: Duration::from_secs(1),
     keepalive: false,
     shutdown_grace: Duration::from_secs(2),
+    is_renewal: |_| false,
     fits_reserve: |_, uri| PUBLIC_PATHS.contains(&uri.path()),
     connections_exhausted,
 };

@@ -4,6 +4,9 @@
 //! new ones get reserved slots, in which only urgent requests such as health probes are answered. When the reserve is full
 //! too, its oldest connection is closed. So probes get an answer however busy the listener is, and no request in a normal slot
 //! is interrupted to make room. A listener also counts as full if the memory budget has no room for another connection.
+//!
+//! Connections that carry renewals are spared. One of them can keep thousands of locks alive, and in a crowd of new connections its
+//! replacement would often be closed before it has a response.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -25,6 +28,8 @@ pub const PROBE_RESERVE: usize = 32;
 const RESERVE_MAX: usize = 128;
 /// Sockets for connections that are asked to close and have not closed yet.
 const CLOSING_MAX: usize = 32;
+/// Connections for renewals are spared while they are at most this part of the normal slots, or of the reserve.
+const SPARED_DIVISOR: usize = 4;
 
 /// The slots of one listener. Clones share them.
 #[derive(Debug, Clone)]
@@ -62,6 +67,8 @@ struct SlotState {
     busy: AtomicBool,
     /// Whether a request has finished since the last search for an idle connection.
     recently_used: AtomicBool,
+    /// Whether the latest request is a renewal.
+    renews: AtomicBool,
     close_requested: AtomicBool,
     waker: AtomicWaker,
 }
@@ -160,24 +167,27 @@ impl OpenConnections {
     /// Asks an idle connection to close, by the second-chance algorithm. Returns whether there was one. The last
     /// `protected_arrivals` connections count as busy.
     fn evict_idle(&mut self, protected_arrivals: u64) -> bool {
-        let mut idle = None;
-        for _ in 0..self.normal.len().min(EVICTION_SCAN_MAX) {
+        let (mut idle, mut renewing) = (None, Vec::new());
+        let scanned = self.normal.len().min(EVICTION_SCAN_MAX);
+        for _ in 0..scanned {
             let Some((_, state)) = self.normal.pop_first() else {
                 break;
             };
             let is_new = self.arrivals - state.arrival < protected_arrivals;
             let busy = is_new || state.busy.load(Ordering::Relaxed);
-            if !busy && !state.recently_used.swap(false, Ordering::Relaxed) {
+            if !busy && state.renews() {
+                renewing.push(Arc::clone(&state));
+            } else if !busy && !state.recently_used.swap(false, Ordering::Relaxed) {
                 state.request_close();
                 return true;
-            }
-            if !busy && idle.is_none() {
+            } else if !busy && idle.is_none() {
                 idle = Some(Arc::clone(&state));
             }
             self.insert(state, false);
         }
         // All idle connections were used recently, so take the first of them.
-        let Some(idle) = idle else {
+        let surplus = renewing.into_iter().nth(scanned / SPARED_DIVISOR);
+        let Some(idle) = idle.or(surplus) else {
             return false;
         };
         self.normal.remove(&idle.number.load(Ordering::Relaxed));
@@ -190,8 +200,11 @@ impl OpenConnections {
         let is_answered = |state: &SlotState| {
             state.recently_used.load(Ordering::Relaxed) && !state.busy.load(Ordering::Relaxed)
         };
-        let answered = self.reserve.iter().find(|(_, state)| is_answered(state));
-        let evicted = answered.or(self.reserve.first_key_value());
+        let renewing = self.reserve.values().filter(|it| it.renews()).count();
+        let spares = renewing <= self.reserve.len() / SPARED_DIVISOR;
+        let candidates = || self.reserve.iter().filter(|it| !(spares && it.1.renews()));
+        let answered = candidates().find(|(_, state)| is_answered(state));
+        let evicted = answered.or_else(|| candidates().next());
         let number = evicted.map(|(number, _)| *number);
         if let Some(state) = number.and_then(|number| self.reserve.remove(&number)) {
             state.request_close();
@@ -210,6 +223,10 @@ impl OpenConnections {
 }
 
 impl SlotState {
+    fn renews(&self) -> bool {
+        self.renews.load(Ordering::Relaxed)
+    }
+
     fn request_close(&self) {
         self.close_requested.store(true, Ordering::Release);
         self.waker.wake();
@@ -226,6 +243,11 @@ impl ConnectionSlot {
     pub fn mark_busy(&self) -> BusySlot {
         self.state.busy.store(true, Ordering::Relaxed);
         BusySlot(Arc::clone(&self.state))
+    }
+
+    /// Records whether the request that begins is a renewal.
+    pub fn set_renewing(&self, renews: bool) {
+        self.state.renews.store(renews, Ordering::Relaxed);
     }
 
     /// Ready when the connection has to close to make room. Only one task may wait for it at a time.
@@ -360,6 +382,31 @@ mod tests {
         assert!(!all.iter().any(|it| it.is_in_reserve() || is_closing(it)));
         drop((all, late));
         assert_eq!(memory.total_used(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_quarter_of_the_normal_slots_keep_their_renewals() {
+        for (renewing, makes_room) in [(1, false), (2, true)] {
+            let slots = ConnectionLimit::new(SOCKETS, 2);
+            let all = admit_many(&slots, 4).await;
+            let (idle, busy) = all.split_at(renewing);
+            idle.iter().for_each(|it| it.set_renewing(true));
+            let _busy: Vec<BusySlot> = busy.iter().map(ConnectionSlot::mark_busy).collect();
+            let new = admit_one(&slots).await.expect("a slot is free");
+            assert_eq!(new.is_in_reserve(), !makes_room);
+            assert_eq!(all.iter().any(is_closing), makes_room);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_quarter_of_the_reserve_keeps_its_renewals() {
+        for (renewing, closed) in [(RESERVE_MAX / 4, RESERVE_MAX / 4), (RESERVE_MAX / 4 + 1, 0)] {
+            let slots = ConnectionLimit::with_budget(1_000, 0, MemoryBudget::new(Some(1)), 10);
+            let all = admit_many(&slots, RESERVE_MAX).await;
+            all[..renewing].iter().for_each(|it| it.set_renewing(true));
+            admit_one(&slots).await.expect("a slot is free");
+            assert_eq!(all.iter().position(is_closing), Some(closed));
+        }
     }
 
     #[tokio::test]

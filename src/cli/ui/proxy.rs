@@ -32,6 +32,7 @@ const LIMITS: ServerLimits = ServerLimits {
     check_interval: Duration::from_secs(1),
     keepalive: false,
     shutdown_grace: Duration::ZERO,
+    is_renewal: |_| false,
     fits_reserve: |_, _| false,
     connections_exhausted: || Problem::new(ProblemCode::NotReady, "too many connections are open"),
 };

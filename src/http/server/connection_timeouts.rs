@@ -113,6 +113,7 @@ mod tests {
         check_interval: Duration::from_secs(5),
         keepalive: false,
         shutdown_grace: Duration::ZERO,
+        is_renewal: |_| false,
         fits_reserve: |_, _| false,
         connections_exhausted: || unreachable!("there are no connections"),
     };

@@ -144,6 +144,7 @@ impl Server {
         let socket = MonitoredSocket::new(socket, client.clone(), self.limits, &self.memory);
         let service = service_fn(|request: hyper::Request<Incoming>| {
             let is_urgent = (self.limits.fits_reserve)(request.method(), request.uri());
+            slot.set_renewing(is_urgent && (self.limits.is_renewal)(request.uri()));
             let guards = (client.begin_request(is_urgent), slot.mark_busy());
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(client.clone());

@@ -26,4 +26,6 @@ pub struct ServerLimits {
     pub fits_reserve: fn(&Method, &Uri) -> bool,
     /// The response for all other requests in that case.
     pub connections_exhausted: fn() -> Problem,
+    /// Whether a request renews all claims of a process. A full server avoids closing its connection.
+    pub is_renewal: fn(&Uri) -> bool,
 }

@@ -50,6 +50,7 @@ const LIMITS: ServerLimits = ServerLimits {
     check_interval: Duration::from_secs(1),
     keepalive: false,
     shutdown_grace: Duration::from_secs(4),
+    is_renewal: |_| false,
     fits_reserve: |_, uri| matches!(uri.path(), "/livez" | "/readyz"),
     connections_exhausted,
 };

@@ -1,11 +1,11 @@
 //! One stream for all claims of a client, and requests that a client interrupts.
 
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::claims::{delete, get, put, until_queued, until_state};
 use crate::events::{EVENTS, Stream};
-use crate::support::{Cluster, Served, request};
+use crate::support::{Cluster, Served, read_answer, request};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -263,4 +263,31 @@ async fn a_full_sidecar_answers_all_that_a_holder_must_send() {
         200
     );
     open(&served, "next").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crowd_of_new_connections_leaves_a_client_the_one_for_its_renewals() {
+    let cluster = Cluster::start().await;
+    let served = Served::with_sockets(cluster.driver.clone(), Default::default(), 16).await;
+    let _stream = open(&served, "k").await;
+    take(
+        &served,
+        "a?client=k",
+        json!({"lock": "a", "ttl_ms": DAY_MS}),
+    )
+    .await;
+    let renewal = request("POST", "/v1/clients/k/renew", "", r#"{"claims":["a"]}"#);
+    let mut socket = served.connect().await;
+    let mut renew = async || {
+        socket.write_all(renewal.as_bytes()).await.unwrap();
+        read_answer(&mut socket).await.expect("it is open").status
+    };
+    assert_eq!(renew().await, 200);
+    let mut crowd = Vec::new();
+    for _ in 0..64 {
+        crowd.push(served.connect().await);
+    }
+    let closed = sidelock_testkit::cluster::wait::in_time(crowd[32].read(&mut [0])).await;
+    assert!(matches!(closed, Ok(0) | Err(_)), "the sidecar is not full");
+    assert_eq!(renew().await, 200);
 }

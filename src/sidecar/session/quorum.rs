@@ -114,7 +114,8 @@ impl QuorumMonitor {
         if self.loss_reported {
             return None;
         }
-        Some(self.suspected_since? + self.timeout + self.extension())
+        // Entries that overlap when the disks slow down can need two fsyncs, and the next one then needs a third.
+        Some(self.suspected_since? + self.timeout + self.extension() * 4 / 3)
     }
 
     /// The mode of the sidecar.

@@ -109,16 +109,19 @@ fn a_slow_cluster_gets_twice_the_time_and_is_then_named() {
         bench.pass(1);
         let error = bench.claim_result(caller).expect_err("no reply has come");
         assert!(format!("{error:?}").contains("Slow"), "{error:?}");
+        bench.pass(999);
+        assert_eq!(mode(&mut bench), SidecarMode::Normal, "three fsyncs of 2 s");
+        bench.pass(1);
         assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
     }
 }
 
 #[test]
-fn an_election_with_a_slow_disk_gets_twice_the_time() {
+fn an_election_with_a_slow_disk_gets_the_time_for_three_fsyncs() {
     let mut bench = Bench::open();
     bench.slow_leader(true, Some(Slowness::SpareDisk(1)));
     bench.disconnect();
-    bench.pass(2 * NO_QUORUM_AFTER - 1);
+    bench.pass(2 * NO_QUORUM_AFTER + 999);
     assert_eq!(mode(&mut bench), SidecarMode::Normal);
     bench.pass(1);
     assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);

@@ -19,7 +19,7 @@ use crate::spans::RequestTrace;
 use sidelock_config::limits;
 use sidelock_http::json::ACCEPTED;
 use sidelock_platform::clock::{BootClock, Clock};
-use sidelock_platform::memory_budget::{MemoryBudget, MemoryUse, Priority, Reservation};
+use sidelock_platform::memory_budget::{MemoryUse, Priority, Reservation};
 use sidelock_sidecar::service::{ClaimAnswer, ClaimError, Unavailable};
 use sidelock_table::apply::policy::WAITERS_MAX;
 use sidelock_table::id::{ClaimId, LockName};
@@ -31,10 +31,6 @@ const WAIT_BYTES: usize = 5 * 1024;
 /// lock before it releases.
 const LEFT_TO_OTHER_LOCKS_DIVISOR: usize = 8;
 
-/// One client's waits for a lock leave places in its queue for other programs, which may not repeat a refused claim. The cluster
-/// would also need a commit to refuse each of this client's repetitions.
-const CLIENT_WAITERS_MAX: usize = WAITERS_MAX as usize / 10 * 9;
-
 const ROUTE: &str = "/v1/claims/{claim_id}";
 
 type Decision = BoxFuture<'static, Result<ClaimAnswer, ClaimError>>;
@@ -44,7 +40,7 @@ pub(crate) struct OutcomeRequest {
     pub(crate) state: Arc<AppState>,
     pub(crate) client: Arc<StreamClient>,
     pub(crate) request_id: ClaimId,
-    /// The client's limit on connections for claims.
+    /// The client's limit on connections for claims. Half of them stay free, so that no claim waits for one behind waiters.
     pub(crate) connections: usize,
     pub(crate) claim_id: ClaimId,
     pub(crate) first_lock: LockName,
@@ -100,7 +96,7 @@ impl OutcomeRequest {
     fn admit(&self) -> Result<Reservation, Problem> {
         let budget = self.state.sidecar.memory_budget();
         let ahead = self.waits_ahead();
-        if ahead >= CLIENT_WAITERS_MAX {
+        if ahead >= limits::CLIENT_WAITERS_MAX {
             let lock = self.first_lock.as_str();
             let detail = format!(
                 "{ahead} calls of this client already wait for lock {lock:?}; try again later"
@@ -119,7 +115,7 @@ impl OutcomeRequest {
         &self,
         decision: &mut Decision,
     ) -> Option<Result<ClaimAnswer, ClaimError>> {
-        let count_max = connected_waits_max(self.connections, self.state.sidecar.memory_budget());
+        let count_max = limits::CLIENT_CONNECTED_WAITS_MAX.min(self.connections / 2);
         let Some(_connected) = self.client.outcomes().stay_connected(count_max) else {
             return decision.now_or_never();
         };
@@ -172,14 +168,6 @@ impl OutcomeRequest {
     }
 }
 
-/// A quarter of the client's connections stay free, so that no claim waits for one behind waiters. The others take at most a
-/// quarter of the free memory, so the clients of a shared sidecar give their connections back before it is full.
-fn connected_waits_max(connections: usize, budget: &MemoryBudget) -> usize {
-    let limit = budget.limit().unwrap_or(usize::MAX);
-    let free = limit.saturating_sub(budget.total_used());
-    (connections / 4 * 3).min(free / 4 / limits::CONNECTION_BYTES)
-}
-
 fn accepted() -> Response {
     let mut response = (ACCEPTED, [OUTCOME_APPLIED]).into_response();
     response.extensions_mut().insert(DeferredStatus);
@@ -203,17 +191,6 @@ fn problem_of(error: ClaimError) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn fewer_waits_keep_their_connections_as_the_memory_fills() {
-        assert_eq!(connected_waits_max(768, &MemoryBudget::default()), 576);
-        let budget = MemoryBudget::new(Some(80 << 20));
-        assert_eq!(connected_waits_max(64, &budget), 48);
-        for (used_mib, expected) in [(16, 576), (66, 128), (80, 0), (90, 0)] {
-            let _used = budget.charge(MemoryUse::Claims, used_mib << 20);
-            assert_eq!(connected_waits_max(768, &budget), expected, "{used_mib}");
-        }
-    }
 
     #[test]
     fn a_full_queue_is_an_overload_unless_a_policy_has_set_its_limit() {

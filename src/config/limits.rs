@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use sidelock_table::apply::policy::WAITERS_MAX;
 use sidelock_table::claim::CLAIM_LOCKS_MAX;
 use sidelock_table::views::contention::CONTENDED_LOCKS_MAX;
 use sidelock_table::views::diagnostics::DEADLOCKS_SHOWN_MAX;
@@ -106,6 +107,12 @@ pub const CLIENT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a waiting claim of a client package gives its connection back. A direct response costs less than a 202 and an
 /// event. With 100 ms, every wait in a busy queue paid for both and for a timer, which cost up to a tenth of the holds.
 pub const CLIENT_CONNECTED_WAIT: Duration = Duration::from_secs(1);
+/// Waiting claims of one client that keep their connections for that time. At most half of its `claim-connections` do.
+pub const CLIENT_CONNECTED_WAITS_MAX: usize = 128;
+/// Waiting claims of one client for one lock. They leave places in its queue for other programs, which may not repeat a refused claim.
+/// The cluster would also need a commit to refuse each of this client's repetitions.
+pub const CLIENT_WAITERS_MAX: usize = 9_000;
+const _: () = assert!(CLIENT_WAITERS_MAX < WAITERS_MAX as usize);
 /// Permits and limit of a semaphore.
 pub const PERMITS_MAX: u64 = 1_000_000;
 /// Entries in the metadata of a claim. Every node keeps them in memory.

@@ -25,10 +25,10 @@ impl ConnectionLimit {
         Self { slots: Arc::new(Semaphore::new(size)), size }
     }
 
-    /// The sidecar lets three quarters of this number wait, which is a few less than half of the slots. So waiting requests fill
-    /// neither half of [`Self::run`]: a new task does not run while its worker blocks on the call.
+    /// The sidecar lets half of this number wait, which is a few less than half of the slots. So waiting requests fill neither
+    /// half of [`Self::run`]: a new task does not run while its worker blocks on the call.
     pub(crate) fn stated_size(&self) -> usize {
-        (self.size * 2 / 3).saturating_sub(8).max(self.size / 2)
+        self.size.saturating_sub(16).max(self.size / 2)
     }
 
     pub(crate) fn is_reached(&self) -> bool {

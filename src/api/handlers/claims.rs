@@ -59,7 +59,7 @@ const LATE_AFTER: Duration = Duration::from_secs(1);
     params(
         ClaimIdPath,
         ("client" = inline(Option<String>), Query, description = "The id of an open client stream", min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9._~-]+$"),
-        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention. `stream-outcome=ID`: the response may come on the stream of `client`. `claim-connections=N`: with `stream-outcome`, up to three quarters of the client's N connections may wait 1 s for a direct response"),
+        ("Prefer" = inline(Option<String>), Header, description = "`candidate` (RFC 7240): the claim is for an election, so its wait does not count as contention. `stream-outcome=ID`: the response may come on the stream of `client`. `claim-connections=N`: with `stream-outcome`, half of the client's N connections, but at most 128, may wait 1 s for a direct response"),
     ),
     request_body = ClaimRequestBody,
     responses(

@@ -24,8 +24,9 @@ pub(crate) struct KeeperThread {
 }
 
 impl KeeperThread {
-    /// `before_end` runs while the tasks still exist, so before their streams close.
-    pub(crate) fn start(app: &Handle, before_end: impl FnOnce() + Send + 'static) -> io::Result<Self> {
+    /// `end_claims` runs as soon as the app's runtime has ended. It runs again before the tasks and their streams are dropped,
+    /// because another runtime may have taken a lock meanwhile.
+    pub(crate) fn start(app: &Handle, end_claims: impl Fn() + Send + 'static) -> io::Result<Self> {
         let ((owner, owner_dropped), (mut app_alive, app_ended)) = (oneshot::channel(), oneshot::channel::<()>());
         // The runtime follows the thread: a failed spawn would drop it here, which panics in async code.
         let (send_runtime, runtime) = mpsc::channel::<Runtime>();
@@ -34,8 +35,9 @@ impl KeeperThread {
         thread::Builder::new().name("sidelock-keeper".into()).spawn(move || {
             if let Ok(runtime) = runtime.recv() {
                 runtime.block_on(race(owner_dropped, app_ended)).ok();
+                end_claims();
                 runtime.block_on(timeout(CANCELLATIONS_MAX, open_calls.closed())).ok();
-                before_end();
+                end_claims();
             }
         })?;
         let runtime = Builder::new_current_thread().enable_all().build()?;

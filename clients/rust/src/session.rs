@@ -111,8 +111,12 @@ impl Session {
         }));
         let (runtime, kept) = (Handle::current(), state.clone());
         // A lock can outlive its runtime, but the closed stream frees it.
-        let lose_all = move || locked(&kept).claims.values().for_each(|claim| claim.hold.lose("stream-closed"));
-        let keeper_thread = KeeperThread::start(&runtime, lose_all)
+        let end_claims = move || {
+            let mut state = locked(&kept);
+            state.claims.values().for_each(|claim| claim.hold.lose("stream-closed"));
+            state.stream = None;
+        };
+        let keeper_thread = KeeperThread::start(&runtime, end_claims)
             .map_err(|error| LockError::unreachable(format!("cannot start the thread that renews locks: {error}")))?;
         let session = Arc::new(Self {
             pool: Arc::new(Pool::new(sidecar.clone(), &runtime)),

@@ -6,7 +6,7 @@ import { withdraw } from "./cleanup.js";
 import { monotonic, sleep } from "./clock.js";
 import { LockError, LockLost, NoAnswer } from "./errors.js";
 import type { Keeper } from "./keeper.js";
-import type { LockOptions } from "./options.js";
+import { lockNames, type LockOptions } from "./options.js";
 import { FINAL_CODES, isOutage, Outage } from "./outage.js";
 import type { ClientStream } from "./outcomes.js";
 import { ANSWER_MAX_MS, claimPath, RETRY_MS } from "./sidecar.js";
@@ -229,7 +229,9 @@ export class Acquisition {
   }
 
   #cancelWait(): void {
-    if (this.#cancelled !== this.#claim) this.#keeper.renewer.cancelWait((this.#cancelled = this.#claim).id);
+    if (this.#cancelled === this.#claim) return;
+    this.#cancelled = this.#claim;
+    this.#keeper.renewer.cancelWait(this.#claim.id, lockNames(this.#fields));
   }
 
   #forCaller(error: unknown): unknown {

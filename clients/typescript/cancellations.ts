@@ -4,33 +4,49 @@ import { clearTimeout, setTimeout } from "./clock.js";
 /** A sidecar answers much sooner, unless it hangs or has no quorum. */
 const WAIT_MAX_MS = 250;
 
-export class Cancellations {
-  /** By claim id, with the releases that wait for this cancellation and all earlier ones. */
-  readonly #pending = new Map<string, (() => void)[]>();
-  #lastId = "";
+interface Cancellation {
+  locks: string[];
+  /** The releases that wait for it. */
+  releases: (() => void)[];
+}
 
-  add(claimId: string): void {
-    if (!this.#pending.has(claimId)) this.#pending.set((this.#lastId = claimId), []);
+export class Cancellations {
+  /** By claim id. */
+  readonly #pending = new Map<string, Cancellation>();
+  /** By lock. The renewer settles cancellations in their order. */
+  readonly #last = new Map<string, Cancellation>();
+
+  add(claimId: string, locks: string[]): void {
+    if (this.#pending.has(claimId)) return;
+    const cancellation = { locks, releases: [] };
+    this.#pending.set(claimId, cancellation);
+    for (const lock of locks) this.#last.set(lock, cancellation);
   }
 
-  /** Undefined if no cancellation is on its way. */
-  whenSettled(): Promise<void> | undefined {
-    const waiting = this.#pending.get(this.#lastId);
-    if (!waiting) return undefined;
+  /** Undefined if no cancellation for these locks is on its way. */
+  whenSettled(locks: Iterable<string>): Promise<void> | undefined {
+    if (!this.#last.size) return undefined;
+    const awaited = [...locks].flatMap((lock) => this.#last.get(lock) ?? []);
+    if (!awaited.length) return undefined;
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, WAIT_MAX_MS);
-      waiting.push(() => {
+      let left = awaited.length;
+      const wake = () => {
+        if (--left > 0) return;
         clearTimeout(timer);
         resolve();
-      });
+      };
+      for (const { releases } of awaited) releases.push(wake);
     });
   }
 
-  /** The renewer settles cancellations in their order. */
   settle(claimIds: Iterable<string>): void {
     for (const claimId of claimIds) {
-      for (const wake of this.#pending.get(claimId) ?? []) wake();
+      const settled = this.#pending.get(claimId);
+      if (!settled) continue;
       this.#pending.delete(claimId);
+      for (const lock of settled.locks) if (this.#last.get(lock) === settled) this.#last.delete(lock);
+      for (const wake of settled.releases) wake();
     }
   }
 

@@ -94,6 +94,14 @@ export function fieldsOf(locks: Locks, options: LockOptions): Record<string, unk
 }
 
 /**
+ * The locks that the body of a claim names.
+ * @internal
+ */
+export function lockNames({ lock, locks }: Record<string, unknown>): string[] {
+  return Array.isArray(locks) ? locks.map((it?: { name?: unknown }) => String(it?.name)) : [String(lock)];
+}
+
+/**
  * Plain JavaScript has no compiler to refuse `lock(name, 2000)`.
  * @internal
  */

@@ -3,6 +3,8 @@ import { sleep } from "./clock.js";
 import { isRetryable } from "./errors.js";
 import { breakCause, eventsOf, type Sidecar } from "./sidecar.js";
 
+/** The sidecar sends a comment every 2 seconds, or every 5 before 0.5.0. TCP keep-alive does not see past a proxy. */
+const SILENCE_MAX_MS = 15_000;
 const RECONNECT_MS = 200;
 
 /** A claim that holds a lock. */
@@ -61,6 +63,7 @@ export async function* follow(sidecar: Sidecar, name: string, signal?: AbortSign
     });
     if (!stream) continue;
     const close = () => stream.destroy();
+    stream.setTimeout(SILENCE_MAX_MS, close);
     signal?.addEventListener("abort", close);
     try {
       for await (const { holders } of eventsOf<LockAnswer>(stream)) if (holders) yield holders;

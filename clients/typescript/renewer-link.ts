@@ -70,8 +70,8 @@ export class RenewerLink implements ThreadUser {
     this.send({ kind: "close", clientId });
   }
 
-  cancelWait(claimId: string): void {
-    if (this.#streams.size) this.cancellations.add(claimId);
+  cancelWait(claimId: string, locks: string[]): void {
+    if (this.#streams.size) this.cancellations.add(claimId, locks);
     this.send({ kind: "abandon", claimId });
   }
 

@@ -73,6 +73,12 @@ impl ClaimRequest {
         self.body.get("durable") == Some(&Value::Bool(true))
     }
 
+    fn lock_names(&self) -> Vec<String> {
+        let several = self.body.get("locks").and_then(Value::as_array).into_iter().flatten();
+        let names = self.body.get("lock").into_iter().chain(several.map(|lock| &lock["name"]));
+        names.filter_map(Value::as_str).map(str::to_owned).collect()
+    }
+
     pub(crate) fn wait_left(&self) -> Duration {
         self.wait.saturating_sub(self.began.elapsed())
     }
@@ -128,7 +134,7 @@ impl ClaimRequest {
         })??;
         let mut outcome = outcome.filter(|_| grant.claim.is_null());
         if let Some(outcome) = &mut outcome {
-            outcome.set_waiting(claim_id);
+            outcome.set_waiting(claim_id, self.lock_names());
         }
         Ok((grant, outcome))
     }

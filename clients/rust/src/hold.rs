@@ -58,8 +58,12 @@ impl Hold {
         self.tokens_at_grant.get_or_init(|| tokens.clone());
     }
 
+    pub(crate) fn tokens_at_grant(&self) -> Option<&BTreeMap<String, u64>> {
+        self.tokens_at_grant.get().map(Arc::as_ref)
+    }
+
     pub(crate) fn token_at_grant(&self, name: &str) -> Option<u64> {
-        self.tokens_at_grant.get()?.get(name).copied()
+        self.tokens_at_grant()?.get(name).copied()
     }
 
     pub(crate) fn set_client_id(&self, client_id: Option<String>) {

@@ -1,6 +1,6 @@
 //! The responses that a sidecar sends on the client's stream, so that a waiting call needs no connection.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::{pending, Future};
 use std::sync::{Arc, Mutex};
 
@@ -26,6 +26,8 @@ struct State {
     given_up: Vec<String>,
     /// Of all such claims so far.
     given_up_count: u64,
+    /// By lock, the count at its last such claim, until that is cancelled.
+    last_given_up: HashMap<String, u64>,
     has_ended: bool,
 }
 
@@ -57,13 +59,15 @@ impl Outcomes {
     }
 
     pub(crate) fn set_cancelled(&self, count: u64) {
+        locked(&self.state).last_given_up.retain(|_, last| *last > count);
         self.cancelled_count.send_replace(count);
     }
 
-    /// Ends when the waits that were given up until now are cancelled. `None` if they are already.
-    pub(crate) fn cancellations(&self) -> Option<impl Future<Output = ()>> {
-        let count = locked(&self.state).given_up_count;
-        let mut cancelled = (*self.cancelled_count.borrow() < count).then(|| self.cancelled_count.subscribe())?;
+    /// Ends when the waits for these locks that were given up until now are cancelled. `None` if they are already.
+    pub(crate) fn cancellations(&self, locks: &BTreeMap<String, u64>) -> Option<impl Future<Output = ()>> {
+        let state = locked(&self.state);
+        let count = *locks.keys().filter_map(|lock| state.last_given_up.get(lock)).max()?;
+        let mut cancelled = self.cancelled_count.subscribe();
         Some(async move { drop(cancelled.wait_for(|it| *it >= count).await) })
     }
 
@@ -84,7 +88,8 @@ pub(crate) struct Outcome {
     request_id: u64,
     /// `None` once the stream has ended.
     event: Option<oneshot::Receiver<Value>>,
-    waiting_claim: Option<Arc<str>>,
+    /// The id and the locks.
+    waiting_claim: Option<(Arc<str>, Vec<String>)>,
 }
 
 impl Outcome {
@@ -103,8 +108,8 @@ impl Outcome {
 
     /// Records the 202. Only such a claim is abandoned: a grant would lose its stream, and so outlive a process that ends
     /// before its `DELETE`.
-    pub(crate) fn set_waiting(&mut self, claim_id: Arc<str>) {
-        self.waiting_claim = Some(claim_id);
+    pub(crate) fn set_waiting(&mut self, claim_id: Arc<str>, locks: Vec<String>) {
+        self.waiting_claim = Some((claim_id, locks));
     }
 
     /// For the time after the 202.
@@ -121,10 +126,12 @@ impl Outcome {
 
 impl Drop for Outcome {
     fn drop(&mut self) {
-        if let Some((_, claim_id)) = self.outcomes.remove(self.request_id).zip(self.waiting_claim.take()) {
+        if let Some((_, (claim_id, locks))) = self.outcomes.remove(self.request_id).zip(self.waiting_claim.take()) {
             let mut state = locked(&self.outcomes.state);
             state.given_up.push(claim_id.to_string());
             state.given_up_count += 1;
+            let count = state.given_up_count;
+            state.last_given_up.extend(locks.into_iter().map(|lock| (lock, count)));
         }
     }
 }

@@ -275,7 +275,8 @@ impl Session {
             None => ("", ANSWER_MAX),
         };
         // A release that overtook a cancellation would give its lock to a caller that has gone.
-        let cancellations = locked(&self.state).stream.as_ref().and_then(|it| it.outcomes.as_ref()?.cancellations());
+        let outcomes = locked(&self.state).stream.as_ref().and_then(|it| it.outcomes.clone());
+        let cancellations = outcomes.and_then(|it| it.cancellations(hold.tokens_at_grant()?));
         if let Some(cancellations) = cancellations.filter(|_| loss.is_none()) {
             timeout(CANCELLATIONS_WAIT_MAX, cancellations).await.ok();
         }

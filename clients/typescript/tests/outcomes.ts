@@ -94,7 +94,7 @@ for (const durable of [false, true]) {
   });
 }
 
-test("a release waits for an earlier cancellation, but not for ever", async (t) => {
+test("a release waits for an earlier cancellation of its own lock, but not for ever", async (t) => {
   const stop = new AbortController();
   const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
   const held = await client.lock("a", { durable: true, ttlMs: 600_000 });
@@ -105,6 +105,14 @@ test("a release waits for an earlier cancellation, but not for ever", async (t) 
   stop.abort();
   await held.release();
   assert.ok(performance.now() - began > 200);
+  // On a busy machine, only some releases are quick.
+  for (let tries = 1, tookMs = Infinity; tookMs > 200; tries++) {
+    assert.ok(tries <= 40, "the release of another lock waits too");
+    const other = await client.lock("b", { durable: true });
+    const asked = performance.now();
+    await other.release();
+    tookMs = performance.now() - asked;
+  }
   await call;
 });
 
@@ -160,6 +168,17 @@ test("an observer logs a broken stream, and goes on", async (t) => {
   await until(() => warnings(url, "broke"));
   await server.hold("a", { value: "new" });
   assert.equal((await next).value?.value, "new");
+  await leaders.return();
+});
+
+test("an observer replaces a stream that falls silent behind a proxy", async (t) => {
+  const { client, seen } = await startProxy(t);
+  const leaders = client.election("a").observe();
+  await leaders.next();
+  seen.streams[0].cork();
+  await server.hold("a", { value: "new" });
+  assert.equal((await leaders.next()).value?.value, "new");
+  assert.equal(seen.streams.length, 2);
   await leaders.return();
 });
 

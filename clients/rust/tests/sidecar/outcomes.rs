@@ -84,7 +84,7 @@ async fn a_dropped_call_is_abandoned_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_release_waits_for_an_earlier_cancellation_but_not_for_ever() {
+async fn a_release_waits_for_an_earlier_cancellation_of_its_own_lock_but_not_for_ever() {
     let server = Server::start();
     let url = server.url.clone();
     let relay = Relay::start(move |request| match request.starts_with("POST /v1/clients/") {
@@ -96,6 +96,16 @@ async fn a_release_waits_for_an_earlier_cancellation_but_not_for_ever() {
     let began = Instant::now();
     held.release().await.unwrap();
     assert!(began.elapsed() > Duration::from_millis(200));
+    // On a busy machine, only some releases are quick.
+    for _ in 0..40 {
+        let other = relay.client().lock(endless("b").durable()).await.unwrap();
+        let began = Instant::now();
+        other.release().await.unwrap();
+        if began.elapsed() < Duration::from_millis(200) {
+            return;
+        }
+    }
+    panic!("the release of another lock waits too");
 }
 
 #[test]

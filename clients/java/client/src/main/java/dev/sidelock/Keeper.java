@@ -45,6 +45,8 @@ final class Keeper {
     private final Map<String, KeptClaim> claims = new HashMap<>();
     /** Ids that the sidecar has yet to unbind, or whose waits it has yet to cancel. */
     private final Set<String> abandoned = new HashSet<>();
+    /** By lock, the last of these ids that has waited for it. */
+    private final Map<Object, String> lastCancelled = new HashMap<>();
     /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
     private final Set<KeptClaim> users = new HashSet<>();
     /** The claims that were granted during a test; null without a {@link TestServer}. */
@@ -110,6 +112,7 @@ final class Keeper {
     private void replaceStream() {
         stream = null;
         abandoned.clear();
+        lastCancelled.clear();
         sidecar.transport.closeIdle();
         wakeBy(System.nanoTime() + Sidecar.RETRY.toNanos() / 10); // soon: a sidecar that still runs may have ended the claims
     }
@@ -229,14 +232,15 @@ final class Keeper {
     synchronized void cancelWait(KeptClaim claim) {
         if (stream == null) return;
         abandoned.add(claim.id);
+        for (var lock : claim.request.names()) lastCancelled.put(lock, claim.id);
         wakeBy(System.nanoTime());
     }
 
     /** A release that overtook a cancellation would give its lock to a caller that has gone. */
-    void awaitCancellations() {
+    void awaitCancellations(Request released) {
         CompletableFuture<Void> round;
         synchronized (this) {
-            if (abandoned.isEmpty()) return;
+            if (lastCancelled.isEmpty() || released.names().stream().noneMatch(lastCancelled::containsKey)) return;
             if (awaitedRound == null) awaitedRound = new CompletableFuture<>();
             round = awaitedRound;
             wakeBy(System.nanoTime());
@@ -271,6 +275,7 @@ final class Keeper {
             sendBatches(current, "abandon", due.abandoned());
             synchronized (this) {
                 due.abandoned().forEach(abandoned::remove);
+                lastCancelled.values().retainAll(abandoned);
             }
             if (!current.isClosed()) sidecar.transport.openSpare();
         } catch (InterruptedException | LockException failed) {

@@ -23,6 +23,7 @@ final class KeptClaim {
     record ReentryKey(Keeper keeper, Thread thread, Set<?> locksAndModes) {}
 
     final String id;
+    final Request request;
     final boolean isDurable;
     private final boolean isAsyncRelease;
     private final Keeper keeper;
@@ -50,6 +51,7 @@ final class KeptClaim {
     KeptClaim(Keeper keeper, String id, Request request, ReentryKey reentry) {
         this.keeper = keeper;
         this.id = id;
+        this.request = request;
         isDurable = request.isDurable();
         isAsyncRelease = request.isAsyncRelease();
         this.reentry = reentry;
@@ -204,7 +206,7 @@ final class KeptClaim {
         }
         // The sidecar may not know of the loss, and would count a release.
         var headers = wasLost && !isUnused ? "Prefer: lost\r\n" : isAsyncRelease ? "Prefer: respond-async\r\n" : "";
-        if (!wasLost) keeper.awaitCancellations();
+        if (!wasLost) keeper.awaitCancellations(request);
         try {
             keeper.sidecar.release(path, headers, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
             hasEnded = true;

@@ -92,7 +92,7 @@ class OutcomeTest {
         assertTrue(count("\"abandon\"") > 0);
     }
 
-    @Test void a_release_waits_for_an_earlier_cancellation_but_not_for_ever() throws Exception {
+    @Test void a_release_waits_for_an_earlier_cancellation_of_its_own_lock_but_not_for_ever() throws Exception {
         held.release();
         var own = client.lock(durable);
         var waiter = beginWait(durable);
@@ -100,7 +100,16 @@ class OutcomeTest {
         long began = System.nanoTime();
         waiter.cancel(false);
         own.release();
-        assertTrue(System.nanoTime() - began > Duration.ofMillis(200).toNanos());
+        long waitedMin = Duration.ofMillis(200).toNanos(), took = System.nanoTime() - began;
+        assertTrue(took > waitedMin);
+        // On a busy machine, only some releases are quick.
+        for (int tries = 1; took > waitedMin; tries++) {
+            assertTrue(tries <= 40, "the release of another lock waits too");
+            var unrelated = client.lock(Request.of(name + "/other").durable());
+            began = System.nanoTime();
+            unrelated.release();
+            took = System.nanoTime() - began;
+        }
     }
 
     @Test void a_grant_that_crosses_a_cancellation_is_released() throws Exception {

@@ -4,6 +4,7 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use axum::http::{HeaderValue, header};
 use axum::response::sse::Event;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
@@ -30,6 +31,8 @@ const WAIT_BYTES: usize = 5 * 1024;
 /// A client's second and later waits for a lock must leave this part of the budget free. The lock's holder may need another
 /// lock before it releases.
 const LEFT_TO_OTHER_LOCKS_DIVISOR: usize = 8;
+/// The connections that a client's waits keep take at most this part of the budget.
+const CONNECTED_DIVISOR: usize = 8;
 
 const ROUTE: &str = "/v1/claims/{claim_id}";
 
@@ -67,7 +70,7 @@ impl OutcomeRequest {
         Ok(accepted())
     }
 
-    /// A package closes a connection on which it gets `overloaded`, so a client with many waiters gets it on the stream.
+    /// The response `overloaded` closes its connection, so a client with many waiters gets it on the stream.
     fn refuse_at_once(&self, problem: Problem) -> Result<Response, Problem> {
         let problem = self.refuse(problem);
         let Some(room) = self.client.room().filter(|_| self.waits_ahead() > 0) else {
@@ -86,8 +89,13 @@ impl OutcomeRequest {
     }
 
     fn refuse(&self, problem: Problem) -> Problem {
+        if problem.code() != ProblemCode::Overloaded {
+            return problem;
+        }
+        // The idle connections of a pool could otherwise keep the memory that its claims need, for as long as they are refused.
+        let problem = problem.with_header(header::CONNECTION, HeaderValue::from_static("close"));
         // A wait that has its outcome still counts itself.
-        if problem.code() != ProblemCode::Overloaded || self.waits_ahead() <= 1 {
+        if self.waits_ahead() <= 1 {
             return problem;
         }
         problem.with_retry_after(self.client.outcomes().plan_repetition(BootClock.now()))
@@ -115,7 +123,10 @@ impl OutcomeRequest {
         &self,
         decision: &mut Decision,
     ) -> Option<Result<ClaimAnswer, ClaimError>> {
-        let count_max = limits::CLIENT_CONNECTED_WAITS_MAX.min(self.connections / 2);
+        let bytes_max = self.state.sidecar.memory_budget().share(CONNECTED_DIVISOR);
+        let count_max = (self.connections / 2)
+            .min(bytes_max / limits::CONNECTION_BYTES)
+            .min(limits::CLIENT_CONNECTED_WAITS_MAX);
         let Some(_connected) = self.client.outcomes().stay_connected(count_max) else {
             return decision.now_or_never();
         };

@@ -280,6 +280,28 @@ async fn a_full_sidecar_refuses_a_wait_at_once_and_keeps_the_earlier_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_for_lack_of_memory_frees_its_connection() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let _stream = open(&served, "k").await;
+    cluster.driver.memory_budget().set_limit(Some(1));
+    let refusal = put_for(&served, "k", "a", &waiter("a", false)).await;
+    let detail = &refusal.problem(429, "overloaded")["detail"];
+    assert!(detail.as_str().unwrap().contains("has no room"), "{detail}");
+    assert_eq!(refusal.header("connection"), Some("close"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_budget_too_small_for_connected_waits_sends_outcomes_on_the_stream() {
+    let cluster = Cluster::start().await;
+    let served = cluster.serve().await;
+    let mut stream = open(&served, "k").await;
+    cluster.driver.memory_budget().set_limit(Some(200 << 10));
+    begin_wait(&served, "k", "a", &waiter("a", false)).await;
+    assert_eq!(stream.data_with("request_id").await["status"], 201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_waiters_for_one_lock_leave_memory_for_the_next_lock_of_its_holder() {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;

@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 use sidelock_sidecar::service::Sidecar;
+use tokio::io::AsyncWriteExt;
 
 use crate::claims::{delete, get, put, until_queued, until_state};
 use crate::client_streams::{open, renew, take};
 use crate::events::{EVENTS, Stream};
-use crate::support::{Answer, Cluster, Served};
+use crate::support::{Answer, Cluster, Served, read_answer, request};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -284,8 +285,15 @@ async fn a_refusal_for_lack_of_memory_frees_its_connection() {
     let cluster = Cluster::start().await;
     let served = cluster.serve().await;
     let _stream = open(&served, "k").await;
+    let mut socket = served.connect().await;
+    let mut send = async |request: String| {
+        socket.write_all(request.as_bytes()).await.unwrap();
+        read_answer(&mut socket).await.expect("a response")
+    };
+    assert_eq!(send(request("GET", "/livez", "", "")).await.status, 200);
     cluster.driver.memory_budget().set_limit(Some(1));
-    let refusal = put_for(&served, "k", "a", &waiter("a", false)).await;
+    let (path, prefer) = ("/v1/claims/a?client=k", "prefer: stream-outcome=r\r\n");
+    let refusal = send(request("PUT", path, prefer, r#"{"lock":"a"}"#)).await;
     let detail = &refusal.problem(429, "overloaded")["detail"];
     assert!(detail.as_str().unwrap().contains("has no room"), "{detail}");
     assert_eq!(refusal.header("connection"), Some("close"));

@@ -53,6 +53,8 @@ func (a *acquisition) run(ctx context.Context) (*Lock, error) {
 
 // attempt repeats the claim until waiting ends. The lock gets ctx.
 func (a *acquisition) attempt(ctx, waiting context.Context) (*Lock, error) {
+	waiter := a.keeper.waiters.add(ctx, a.request)
+	defer a.keeper.waiters.remove(waiter)
 	a.claim = a.keeper.newClaim(a.request, a.reentry)
 	for {
 		granted, status, err := a.send(waiting)
@@ -69,6 +71,7 @@ func (a *acquisition) attempt(ctx, waiting context.Context) (*Lock, error) {
 		}
 		if waiting.Err() != nil || !a.prepareRepeat(waiting, status, err) {
 			interrupted := context.Cause(waiting)
+			a.keeper.waiters.cancel(waiter, a.claim.id)
 			a.giveBack(a.claim)
 			return nil, cmp.Or(interrupted, beforeGrant(err))
 		}

@@ -18,6 +18,7 @@ type keeper struct {
 	sidecar  *sidecar // for streams, and for requests without a limit on connections
 	pool     *limitedPool
 	renewals *sidecar // for the rounds, so that no other request takes their connection
+	waiters  waiters
 
 	mutex      sync.Mutex // also guards the claims and their locks; never held during I/O
 	stream     *stream
@@ -51,7 +52,7 @@ func sharedKeeper(at endpoint) *keeper {
 // newClaim registers a claim before it is sent, because the event of its loss can overtake its grant.
 func (k *keeper) newClaim(request Request, reentry reentryKey) *claim {
 	c := &claim{keeper: k, id: newID(), durable: request.Durable, owner: request.Owner, reentry: reentry, needsStream: true}
-	c.asyncRelease = request.AsyncRelease
+	c.asyncRelease, c.lockNames = request.AsyncRelease, request.lockNames()
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	k.unreleased++
@@ -112,7 +113,8 @@ func (k *keeper) round() {
 	if !k.beginRound() {
 		return
 	}
-	defer k.endRound()
+	abandonAfter := retryEvery
+	defer func() { k.endRound(abandonAfter) }()
 	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
 	defer cancel()
 	s, err := k.connect(ctx, nil)
@@ -128,6 +130,7 @@ func (k *keeper) round() {
 		}
 		batched, abandoned = batched[renew:], abandoned[abandon:]
 	}
+	abandonAfter = 0
 }
 
 func (k *keeper) beginRound() bool {
@@ -141,13 +144,14 @@ func (k *keeper) beginRound() bool {
 	return true
 }
 
-func (k *keeper) endRound() {
+// endRound gets the pause before the ids that are left to abandon.
+func (k *keeper) endRound(abandonAfter time.Duration) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	k.inRound = false
 	soon := time.Now().Add(retryEvery)
 	if len(k.abandoned) > 0 {
-		k.wakeBy(soon)
+		k.wakeBy(time.Now().Add(abandonAfter))
 	}
 	for _, c := range k.claims {
 		switch {
@@ -192,6 +196,7 @@ func (k *keeper) renewBatch(s *stream, claims, abandon []string) error {
 		}
 		return err
 	}
+	k.waiters.confirm(abandon)
 	for id, reason := range answer.Ended {
 		k.report(id, lost(reason))
 	}

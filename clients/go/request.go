@@ -78,6 +78,17 @@ type LockSpec struct {
 	Permits int    `json:"permits,omitempty"`
 }
 
+func (r Request) lockNames() []string {
+	if len(r.Locks) == 0 {
+		return []string{r.Lock}
+	}
+	names := make([]string, len(r.Locks))
+	for i, lock := range r.Locks {
+		names[i] = lock.Name
+	}
+	return names
+}
+
 // origin is what the client adds to a request about the code that makes it.
 type origin struct {
 	ImplicitOwner string `json:"implicit_owner,omitempty"`

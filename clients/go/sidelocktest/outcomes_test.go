@@ -148,6 +148,35 @@ func TestCancelledWaitsLeaveTheQueueWithoutTheirDeletes(t *testing.T) {
 	})
 }
 
+func TestAReleaseDoesNotOvertakeACancellation(t *testing.T) {
+	forBothKinds(t, func(t *testing.T, server *sidelocktest.Server, request sidelock.Request) {
+		const delay = 50 * time.Millisecond
+		releases := make(chan time.Time, 1)
+		proxy, accepted := reportingAccepts(t, server, func(_ http.ResponseWriter, r *http.Request) bool {
+			if r.Method == "POST" || r.URL.Query().Has("unused") {
+				time.Sleep(delay)
+			} else if r.Method == "DELETE" {
+				releases <- time.Now()
+			}
+			return false
+		})
+		client := sidelock.New(proxy.URL)
+		holder := must(client.Lock(background, sidelock.Request{Lock: "a"}))
+		ctx, cancel := context.WithCancel(background)
+		result := lockAndRelease(ctx, client, request)
+		<-accepted
+		cancelledAt := time.Now()
+		cancel()
+		must(0, holder.Release())
+		if after := (<-releases).Sub(cancelledAt); after < delay {
+			t.Errorf("the release came %v after cancel, so before the cancellation", after)
+		}
+		if err := <-result; !errors.Is(err, context.Canceled) {
+			t.Error(err)
+		}
+	})
+}
+
 func TestAWaitKeepsItsClaimAndItsPlaceWhenTheStreamBreaks(t *testing.T) {
 	server, logged := sidelocktest.Start(t), captureLog(t)
 	holder := server.Hold(t, sidelock.Request{Lock: "a"})

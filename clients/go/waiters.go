@@ -1,0 +1,114 @@
+package sidelock
+
+import (
+	"container/list"
+	"context"
+	"sync"
+	"time"
+)
+
+// cancellationWaitMax is how long a release waits for cancellations. A sidecar confirms them much sooner, unless it hangs.
+const cancellationWaitMax = 250 * time.Millisecond
+
+// waiters lists the waiting calls that a context can cancel. A release that overtook a cancellation would give its lock to
+// that call.
+type waiters struct {
+	mutex     sync.Mutex
+	byLock    map[string]*list.List // of *waiter, oldest first
+	cancelled map[string]*waiter    // by claim id
+}
+
+type waiter struct {
+	ctx     context.Context
+	places  map[string]*list.Element // by lock; nil after its removal
+	claimID string                   // set by its cancellation
+	removed chan struct{}
+}
+
+// add returns nil for a call that cannot be a cancelled waiter.
+func (w *waiters) add(ctx context.Context, request Request) *waiter {
+	if request.Wait <= 0 || ctx.Done() == nil {
+		return nil
+	}
+	added := &waiter{ctx: ctx, places: map[string]*list.Element{}, removed: make(chan struct{})}
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	if w.byLock == nil {
+		w.byLock, w.cancelled = map[string]*list.List{}, map[string]*waiter{}
+	}
+	for _, name := range request.lockNames() {
+		if w.byLock[name] == nil {
+			w.byLock[name] = list.New()
+		}
+		if added.places[name] == nil {
+			added.places[name] = w.byLock[name].PushBack(added)
+		}
+	}
+	return added
+}
+
+// cancel lets confirm remove the waiter, before its call has returned.
+func (w *waiters) cancel(it *waiter, claimID string) {
+	if it != nil {
+		w.mutex.Lock()
+		defer w.mutex.Unlock()
+		it.claimID, w.cancelled[claimID] = claimID, it
+	}
+}
+
+// confirm gets claims that wait at the sidecar no more.
+func (w *waiters) confirm(claimIDs []string) {
+	for _, id := range claimIDs {
+		w.mutex.Lock()
+		it := w.cancelled[id]
+		w.mutex.Unlock()
+		w.remove(it)
+	}
+}
+
+// remove can be repeated.
+func (w *waiters) remove(it *waiter) {
+	if it == nil {
+		return
+	}
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	if it.places == nil {
+		return
+	}
+	for name, place := range it.places {
+		if w.byLock[name].Remove(place); w.byLock[name].Len() == 0 {
+			delete(w.byLock, name)
+		}
+	}
+	delete(w.cancelled, it.claimID)
+	it.places = nil
+	close(it.removed)
+}
+
+// awaitCancellations returns when no lock's oldest waiter is cancelled. It reads the contexts, because the goroutine of a
+// cancelled call may not have run yet.
+func (w *waiters) awaitCancellations(locks []string) {
+	var limit <-chan time.Time
+	for _, name := range locks {
+		for it := w.oldest(name); it != nil && it.ctx.Err() != nil; it = w.oldest(name) {
+			if limit == nil {
+				limit = time.After(cancellationWaitMax)
+			}
+			select {
+			case <-it.removed:
+			case <-limit:
+				return
+			}
+		}
+	}
+}
+
+func (w *waiters) oldest(lock string) *waiter {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	if queue := w.byLock[lock]; queue != nil {
+		return queue.Front().Value.(*waiter)
+	}
+	return nil
+}

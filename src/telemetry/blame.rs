@@ -10,7 +10,7 @@ pub use crate::hold_periods::Hold;
 use crate::hold_periods::HoldPeriods;
 use sidelock_platform::clock::Instant;
 use sidelock_table::claim::{ClaimSummary, LockRequest, Mode};
-use sidelock_table::id::LockName;
+use sidelock_table::id::{LockName, SessionId};
 use sidelock_table::views::contention::ReportedHold;
 
 /// Parties for each lock, and periods for each party.
@@ -82,6 +82,8 @@ pub struct HoldLog<const BYTES_MAX: usize> {
 struct LockHolds {
     waiters: usize,
     parties: Vec<HoldPeriods>,
+    /// The session of the last turn, unless another session has held the lock since.
+    last_turn: Option<SessionId>,
 }
 
 impl<const BYTES_MAX: usize> HoldLog<BYTES_MAX> {
@@ -114,10 +116,11 @@ impl<const BYTES_MAX: usize> HoldLog<BYTES_MAX> {
 
     /// Calls `hold` only if the lock has waiters.
     pub fn record(&mut self, lock: &LockName, hold: impl FnOnce() -> Hold) {
-        let Some(LockHolds { parties, .. }) = self.locks.get_mut(lock) else {
+        let Some(lock) = self.locks.get_mut(lock) else {
             return;
         };
-        let hold = hold();
+        let (hold, parties) = (hold(), &mut lock.parties);
+        lock.last_turn.take_if(|it| *it != hold.claim.claim.session);
         if hold.end <= hold.start {
             return;
         }
@@ -137,6 +140,12 @@ impl<const BYTES_MAX: usize> HoldLog<BYTES_MAX> {
         party.add(hold, periods_max);
         self.bytes += party.bytes();
         parties.push(party);
+    }
+
+    /// Returns whether the lock may have had holds since the session's last turn that were not its own.
+    pub fn start_turn(&mut self, lock: &LockName, session: SessionId) -> bool {
+        let lock = self.locks.get_mut(lock);
+        lock.is_some_and(|it| it.last_turn.replace(session) != Some(session))
     }
 
     /// For a wait from `since` until `now`. `lasting` has the oldest present hold of some of the locks.

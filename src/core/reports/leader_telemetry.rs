@@ -207,6 +207,11 @@ impl LeaderTelemetry {
             }
             self.record_history(&mut state, entry, record);
         }
+        for effect in effects {
+            if let Effect::Delegated(turn) = effect {
+                state.waits.start_turn(entry, turn);
+            }
+        }
         // An entry with more records than the history keeps hides the ends of some recalls.
         if state.recalled_since.len() > 2 * table.sizes().delegations {
             state

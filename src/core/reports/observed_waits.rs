@@ -10,6 +10,7 @@ use sidelock_platform::clock::Instant;
 use sidelock_table::Table;
 use sidelock_table::claim::{ClaimInfo, ClaimSummary, EndCause, LockRequest, Mode};
 use sidelock_table::id::{ClaimId, ClaimRef, LockName, Revision, SessionId};
+use sidelock_table::reply::DelegationGrant;
 use sidelock_table::state::lock_table::{ClaimStage, HistoryEvent, HistoryRecord};
 use sidelock_table::state::record_details::saturate;
 use sidelock_table::team::Team;
@@ -56,6 +57,8 @@ impl AppliedEntry<'_> {
 enum WaitStage {
     NotGranted,
     Granted,
+    /// Part of a turn that starts now.
+    InTurn,
     /// In a turn, at this time. The lock's holders since then are the waiter itself and those behind it.
     Served(Instant),
 }
@@ -197,6 +200,19 @@ impl ObservedWaits {
         }
         self.contention.record_wait(entry.now, lock, sample);
         Some((wait.since, trace_id))
+    }
+
+    /// The sidecar ends the waits of a turn by itself, so it needs their reports in advance. Turns that follow each other need
+    /// none: the sidecar has made all holds in between.
+    pub(super) fn start_turn(&mut self, entry: AppliedEntry, turn: &DelegationGrant) {
+        let session = turn.grant.claim.session;
+        let waiters = turn.turn.iter().map(|&seq| ClaimRef { session, seq });
+        let first = waiters.clone().find_map(|it| self.waits.get(&it));
+        if first.is_some_and(|it| self.holds.start_turn(&it.locks[0].name, session)) {
+            for waiter in waiters {
+                self.report(entry, waiter, WaitStage::InTurn);
+            }
+        }
     }
 
     /// Must see all records of an entry before any of its waits finishes, because the table no longer has these holds.
@@ -394,6 +410,7 @@ impl ObservedWaits {
     fn report(&mut self, entry: AppliedEntry, claim: ClaimRef, stage: WaitStage) -> Option<Blame> {
         let (wait, now) = (self.waits.get(&claim)?, entry.now);
         let (end, lasting) = match stage {
+            WaitStage::InTurn => (now, Vec::new()),
             WaitStage::Served(at) => (at, Vec::new()),
             _ => (now, self.lasting_holds(entry, claim, wait)),
         };
@@ -412,8 +429,10 @@ impl ObservedWaits {
                 .as_ref()
                 .and_then(|(_, it)| entry.table.lease_left_ms(it.claim.claim, lease_age)),
             holder: holder.map(|(index, hold)| hold.into_report(now, index)),
+            is_provisional: stage == WaitStage::InTurn,
         };
-        let needs_frame = wait.seen_at.1 < entry.table.counters().revision
+        let needs_frame = stage == WaitStage::NotGranted
+            && wait.seen_at.1 < entry.table.counters().revision
             && claims_ahead(entry.table, claim).is_some();
         self.reports.push(DueReport {
             session: claim.session,

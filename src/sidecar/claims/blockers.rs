@@ -29,6 +29,7 @@ pub struct Blockers {
 struct LeaderVerdict {
     blame: Option<Blame>,
     holder: Option<(usize, KnownHolder)>,
+    is_provisional: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -89,17 +90,22 @@ impl Blockers {
             self.holders
                 .insert(locks[*index].name.clone(), holder.clone());
         }
-        self.waiters
-            .insert(key, Some(Box::new(LeaderVerdict { blame, holder })));
+        let verdict = LeaderVerdict {
+            blame,
+            holder,
+            is_provisional: report.is_provisional,
+        };
+        self.waiters.insert(key, Some(Box::new(verdict)));
     }
 
+    /// A provisional report does not count: the lock may have had other holders since.
     pub fn has_report(&self, key: ClaimKey) -> bool {
-        self.verdict(key).is_some()
+        self.verdict(key).is_some_and(|it| !it.is_provisional)
     }
 
     /// The last holder that the leader has reported, and the position of its lock among `locks`.
     pub fn holder(&self, key: ClaimKey, locks: &[LockRequest]) -> Option<(usize, KnownHolder)> {
-        match self.verdict(key) {
+        match self.verdict(key).filter(|it| !it.is_provisional) {
             Some(verdict) => verdict.holder.clone(),
             None => (0..)
                 .zip(locks)

@@ -175,6 +175,8 @@ pub struct WaitReport {
     pub holder: Option<ReportedHold>,
     /// The most that is left of the lease of a durable `holder`, in milliseconds.
     pub lease_left_ms: Option<u32>,
+    /// Sent at the start of the waiter's turn, and without `holder`. Another report follows.
+    pub is_provisional: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -81,6 +81,7 @@ convert_struct!(WaitReport <=> v1::WaitReport {
     durable_id,
     blocker,
     party_time: party_us as micros,
+    is_provisional,
     holder,
     lease_left_ms,
 });

@@ -183,6 +183,7 @@ fn a_timeout_names_the_present_holder_and_its_lock_and_blames_the_long_one() {
         party_time: ms(800),
         holder: Some(hold("present", "quick", 850, 900).into_report(at(900), 1)),
         lease_left_ms: Some(60_000),
+        is_provisional: false,
     };
     bench.receive(IncomingFrame {
         wait_reports: vec![report],
@@ -204,21 +205,37 @@ fn a_timeout_names_the_present_holder_and_its_lock_and_blames_the_long_one() {
 
 #[test]
 fn a_timeout_does_not_guess_the_holder_if_the_cluster_is_late() {
-    let mut bench = Bench::open();
-    let caller = bench.claim_later("w", waiting("a", 1_000));
-    let (seq, _) = bench.last_acquire();
-    let queued = OperationReply::Queued {
-        revision: Revision(500),
-        ahead: 1,
-        blocked_by: Some(hold("first", "quick", 0, 10).claim),
+    let provisional = WaitReport {
+        claim_id: id("w"),
+        durable_id: None,
+        blocker: Some(hold("first", "quick", 0, 10).into_report(at(10), 0)),
+        party_time: ms(10),
+        holder: None,
+        lease_left_ms: None,
+        is_provisional: true,
     };
-    bench.reply(seq, queued);
-    bench.pass(1_100);
-    let timeout = timeout_of(bench.claim_result(caller));
-    assert!(
-        timeout.holder.is_none() && timeout.blame.is_none(),
-        "{timeout:?}"
-    );
+    for wait_reports in [vec![], vec![provisional]] {
+        let mut bench = Bench::open();
+        let caller = bench.claim_later("w", waiting("a", 1_000));
+        let (seq, _) = bench.last_acquire();
+        let queued = OperationReply::Queued {
+            revision: Revision(500),
+            ahead: 1,
+            blocked_by: Some(hold("first", "quick", 0, 10).claim),
+        };
+        bench.reply(seq, queued);
+        bench.pass(10);
+        bench.receive(IncomingFrame {
+            wait_reports,
+            ..IncomingFrame::default()
+        });
+        bench.pass(1_090);
+        let timeout = timeout_of(bench.claim_result(caller));
+        assert!(
+            timeout.holder.is_none() && timeout.blame.is_none(),
+            "{timeout:?}"
+        );
+    }
 }
 
 #[test]

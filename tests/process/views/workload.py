@@ -65,6 +65,20 @@ def batches(scene: Scene) -> None:
     scene.release(holder)
 
 
+def relays(scene: Scene) -> None:
+    """A pod serves its waiters in one turn. The first has mostly waited for one service, and the others for another."""
+    _, served, other = scene.team.fast
+    holder = scene.take(scene.team.slow)
+    for app in (other, served):
+        scene.enqueue(app)
+    scene.work_long(holder)
+    holder = scene.hand_over(holder)
+    for _ in range(3):
+        scene.enqueue(served)
+    time.sleep(0.5)
+    scene.drain(holder)
+
+
 def timeouts(scene: Scene) -> None:
     """No waiter gets the lock. One times out under a new holder, after it has mostly waited for the old one."""
     slow = scene.take(scene.team.slow)
@@ -166,7 +180,7 @@ def overruns(scene: Scene) -> None:
 def contend(deployment: Deployment, seed: int) -> None:
     """The second team uses the same names for its locks."""
     first, second = deployment.teams
-    plays = [(first, it) for it in (traffic, hourly, overruns, orders, pipelines, batches, timeouts, catalog, carts, baskets, stock, counters)]
+    plays = [(first, it) for it in (traffic, hourly, overruns, orders, pipelines, batches, relays, timeouts, catalog, carts, baskets, stock, counters)]
     plays += [(second, pipelines), (second, carts)]
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         for running in [pool.submit(play, Scene(team, play.__name__, seed)) for team, play in plays]:

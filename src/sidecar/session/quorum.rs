@@ -115,7 +115,8 @@ impl QuorumMonitor {
             return None;
         }
         // Entries that overlap when the disks slow down can need two fsyncs, and the next one then needs a third.
-        Some(self.suspected_since? + self.timeout + self.extension() * 4 / 3)
+        let for_third_fsync = self.extension() / 3;
+        Some(self.suspected_since? + self.timeout + self.extension() + for_third_fsync)
     }
 
     /// The mode of the sidecar.

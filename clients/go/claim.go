@@ -188,7 +188,9 @@ func (c *claim) release(isLost bool) (err error) {
 		defer limit.stop()
 		err = c.keeper.pool.delete(ctx, limit, path, c.lossHeader())
 	} else {
-		c.keeper.waiters.awaitCancellations(c.lockNames)
+		if c.stream != nil && c.stream.sendsOutcomes {
+			c.keeper.awaitCancellations(c.lockNames)
+		}
 		err = c.keeper.pool.release(path, c.asyncRelease)
 	}
 	c.forget(hasEnded(err))

@@ -30,7 +30,9 @@ type keeper struct {
 	usedAt     time.Time // when a claim last stopped needing the stream
 	timer      *time.Timer
 	wakeAt     time.Time // of the next round; zero if none is planned
+	roundAt    time.Time // when the last round began
 	inRound    bool
+	releases   int // that wait for cancellations
 }
 
 func sharedKeeper(at endpoint) *keeper {
@@ -81,7 +83,7 @@ func (k *keeper) report(id string, err error) {
 func (k *keeper) abandon(c *claim) {
 	if !c.durable && k.stream != nil {
 		k.abandoned = append(k.abandoned, c.id)
-		k.wakeBy(time.Now())
+		k.planAbandon()
 	}
 }
 
@@ -92,8 +94,37 @@ func (k *keeper) cancelWait(c *claim, s *stream) {
 	defer k.mutex.Unlock()
 	if k.stream == s {
 		k.abandoned = append(k.abandoned, c.id)
-		k.wakeBy(time.Now())
+		k.planAbandon()
 	}
+}
+
+// planAbandon lets steady cancellations share rounds, unless a release waits for them. The caller holds the mutex.
+func (k *keeper) planAbandon() {
+	switch {
+	case len(k.abandoned) == 0:
+	case k.releases > 0:
+		k.wakeBy(time.Now())
+	default:
+		k.wakeBy(k.roundAt.Add(retryEvery))
+	}
+}
+
+// awaitCancellations keeps a release of these locks from overtaking the cancellations of their waiters.
+func (k *keeper) awaitCancellations(locks []string) {
+	cancelled := k.waiters.ofUnwanted(locks)
+	if len(cancelled) == 0 {
+		return
+	}
+	k.countReleases(1)
+	defer k.countReleases(-1)
+	awaitRemoval(cancelled)
+}
+
+func (k *keeper) countReleases(change int) {
+	k.mutex.Lock()
+	defer k.mutex.Unlock()
+	k.releases += change
+	k.planAbandon()
 }
 
 // wakeBy plans a round, unless one comes earlier. The caller holds the mutex.
@@ -113,8 +144,8 @@ func (k *keeper) round() {
 	if !k.beginRound() {
 		return
 	}
-	abandonAfter := retryEvery
-	defer func() { k.endRound(abandonAfter) }()
+	hasFailed := true
+	defer func() { k.endRound(hasFailed) }()
 	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
 	defer cancel()
 	s, err := k.connect(ctx, nil)
@@ -130,7 +161,7 @@ func (k *keeper) round() {
 		}
 		batched, abandoned = batched[renew:], abandoned[abandon:]
 	}
-	abandonAfter = 0
+	hasFailed = false
 }
 
 func (k *keeper) beginRound() bool {
@@ -140,18 +171,19 @@ func (k *keeper) beginRound() bool {
 	if k.inRound || len(k.claims)+len(k.abandoned) == 0 {
 		return false
 	}
-	k.inRound = true
+	k.inRound, k.roundAt = true, time.Now()
 	return true
 }
 
-// endRound gets the pause before the ids that are left to abandon.
-func (k *keeper) endRound(abandonAfter time.Duration) {
+func (k *keeper) endRound(hasFailed bool) {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	k.inRound = false
 	soon := time.Now().Add(retryEvery)
-	if len(k.abandoned) > 0 {
-		k.wakeBy(time.Now().Add(abandonAfter))
+	if !hasFailed {
+		k.planAbandon()
+	} else if len(k.abandoned) > 0 {
+		k.wakeBy(soon)
 	}
 	for _, c := range k.claims {
 		switch {

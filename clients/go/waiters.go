@@ -10,8 +10,7 @@ import (
 // cancellationWaitMax is how long a release waits for cancellations. A sidecar confirms them much sooner, unless it hangs.
 const cancellationWaitMax = 250 * time.Millisecond
 
-// waiters lists the waiting calls that a context can cancel. A release that overtook a cancellation would give its lock to
-// that call.
+// waiters lists the waiting calls. A release that overtook the cancellation of one would give its lock to that call.
 type waiters struct {
 	mutex     sync.Mutex
 	byLock    map[string]*list.List // of *waiter, oldest first
@@ -25,9 +24,9 @@ type waiter struct {
 	removed chan struct{}
 }
 
-// add returns nil for a call that cannot be a cancelled waiter.
+// add returns nil for a call that does not wait.
 func (w *waiters) add(ctx context.Context, request Request) *waiter {
-	if request.Wait <= 0 || ctx.Done() == nil {
+	if request.Wait <= 0 {
 		return nil
 	}
 	added := &waiter{ctx: ctx, places: map[string]*list.Element{}, removed: make(chan struct{})}
@@ -86,29 +85,38 @@ func (w *waiters) remove(it *waiter) {
 	close(it.removed)
 }
 
-// awaitCancellations returns when no lock's oldest waiter is cancelled. It reads the contexts, because the goroutine of a
-// cancelled call may not have run yet.
-func (w *waiters) awaitCancellations(locks []string) {
-	var limit <-chan time.Time
-	for _, name := range locks {
-		for it := w.oldest(name); it != nil && it.ctx.Err() != nil; it = w.oldest(name) {
-			if limit == nil {
-				limit = time.After(cancellationWaitMax)
-			}
-			select {
-			case <-it.removed:
-			case <-limit:
-				return
-			}
-		}
-	}
-}
-
-func (w *waiters) oldest(lock string) *waiter {
+// ofUnwanted returns the waiters of those locks that no call wants any more. Any other lock does not become free, and steady
+// cancellations would delay each of its releases.
+func (w *waiters) ofUnwanted(locks []string) (cancelled []*waiter) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	if queue := w.byLock[lock]; queue != nil {
-		return queue.Front().Value.(*waiter)
+	for _, name := range locks {
+		if queue := w.byLock[name]; queue != nil {
+			cancelled = append(cancelled, ifAllCancelled(queue)...)
+		}
 	}
-	return nil
+	return cancelled
+}
+
+// ifAllCancelled reads the contexts, because the goroutine of a cancelled call may not have run yet.
+func ifAllCancelled(queue *list.List) (all []*waiter) {
+	for place := queue.Back(); place != nil; place = place.Prev() {
+		it := place.Value.(*waiter)
+		if it.ctx.Err() == nil {
+			return nil
+		}
+		all = append(all, it)
+	}
+	return all
+}
+
+func awaitRemoval(cancelled []*waiter) {
+	limit := time.After(cancellationWaitMax)
+	for _, it := range cancelled {
+		select {
+		case <-it.removed:
+		case <-limit:
+			return
+		}
+	}
 }

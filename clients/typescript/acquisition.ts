@@ -66,7 +66,8 @@ export class Acquisition {
   }
 
   async #run(): Promise<Claim> {
-    const { idle } = this.#keeper.renewer;
+    const { idle, cancellations } = this.#keeper.renewer;
+    const endWait = this.#waitMs > 0 ? cancellations.beginWait(lockNames(this.#fields), this.#signal) : undefined;
     idle.pin(this);
     try {
       const claim = await this.#repeatAttempts();
@@ -77,6 +78,7 @@ export class Acquisition {
       this.#signal?.throwIfAborted();
       throw this.#forCaller(error);
     } finally {
+      endWait?.();
       idle.unpin(this);
     }
   }
@@ -137,7 +139,7 @@ export class Acquisition {
       if (!expected || reply.status !== 202) return reply;
       this.#keeper.expectOutcome(this.#claim, Number(this.#fields.ttl_ms));
       // Before `abort` returns, because the app may release the lock next.
-      stopListening = signal && onAbort(signal, () => this.#cancelWait());
+      stopListening = signal && onAbort(signal, () => this.#cancelWait(true));
       return await stream.outcome(expected.requestId, { timeoutMs: this.#timeoutMs, signal });
     } catch (error) {
       this.#mayWaitOnStream ||= expected !== undefined;
@@ -224,14 +226,14 @@ export class Acquisition {
   /** A DELETE that overtakes the claim uses its id up. */
   async #withdraw(): Promise<void> {
     this.#keeper.forget(this.#claim);
-    if (this.#mayWaitOnStream) this.#cancelWait();
+    if (this.#mayWaitOnStream) this.#cancelWait(false);
     if (this.#mayExist) await withdraw(this.#keeper.sidecar, `${claimPath(this.#claim.id)}?unused=true`);
   }
 
-  #cancelWait(): void {
+  #cancelWait(isAccepted: boolean): void {
     if (this.#cancelled === this.#claim) return;
     this.#cancelled = this.#claim;
-    this.#keeper.renewer.cancelWait(this.#claim.id, lockNames(this.#fields));
+    this.#keeper.renewer.cancelWait(this.#claim.id, lockNames(this.#fields), isAccepted);
   }
 
   #forCaller(error: unknown): unknown {

@@ -15,6 +15,17 @@ export class Cancellations {
   readonly #pending = new Map<string, Cancellation>();
   /** By lock. The renewer settles cancellations in their order. */
   readonly #last = new Map<string, Cancellation>();
+  /** By lock, the newest call that waits for it. */
+  readonly #newest = new Map<string, { signal: AbortSignal | undefined }>();
+
+  /** Returns the function that ends the wait. */
+  beginWait(locks: string[], signal: AbortSignal | undefined): () => void {
+    const waiter = { signal };
+    for (const lock of locks) this.#newest.set(lock, waiter);
+    return () => {
+      for (const lock of locks) if (this.#newest.get(lock) === waiter) this.#newest.delete(lock);
+    };
+  }
 
   add(claimId: string, locks: string[]): void {
     if (this.#pending.has(claimId)) return;
@@ -26,7 +37,7 @@ export class Cancellations {
   /** Undefined if no cancellation for these locks is on its way. */
   whenSettled(locks: Iterable<string>): Promise<void> | undefined {
     if (!this.#last.size) return undefined;
-    const awaited = [...locks].flatMap((lock) => this.#last.get(lock) ?? []);
+    const awaited = [...locks].flatMap((lock) => (this.#isWanted(lock) ? [] : this.#last.get(lock) ?? []));
     if (!awaited.length) return undefined;
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, WAIT_MAX_MS);
@@ -52,5 +63,11 @@ export class Cancellations {
 
   settleAll(): void {
     this.settle(this.#pending.keys());
+  }
+
+  /** Such a lock does not become free, and steady cancellations would delay each of its releases. */
+  #isWanted(lock: string): boolean {
+    const newest = this.#newest.get(lock);
+    return newest !== undefined && !newest.signal?.aborted;
   }
 }

@@ -271,7 +271,10 @@ export class Lock {
     claim.released = true;
     this.#keeper.forget(claim);
     const cancellations = claim.lost ? undefined : renewer.cancellations.whenSettled(claim.tokens.keys());
-    if (cancellations) await cancellations;
+    if (cancellations) {
+      renewer.hurryCancellations();
+      await cancellations;
+    }
     try {
       // The sidecar may not know of the loss, and would count a release.
       if (claim.lost) await cleanUp(sidecar, path, { prefer: "lost" });

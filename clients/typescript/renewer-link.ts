@@ -2,12 +2,12 @@
 import { MessageChannel, type MessagePort, receiveMessageOnPort, type Worker } from "node:worker_threads";
 import { Cancellations } from "./cancellations.js";
 import { TableWriter } from "./claim-table.js";
-import { monotonic } from "./clock.js";
+import { monotonic, setTimeout } from "./clock.js";
 import { fromPlain, LockLost, NoAnswer } from "./errors.js";
 import { IdleWatch } from "./idle.js";
 import { ClientStream } from "./outcomes.js";
 import { type Command, Renewer, type Report } from "./renewer.js";
-import { Sidecar } from "./sidecar.js";
+import { RETRY_MS, Sidecar } from "./sidecar.js";
 import { RenewalThread, type ThreadUser } from "./thread.js";
 import type { Attachment, Envelope } from "./worker.js";
 
@@ -27,6 +27,8 @@ interface Opening {
 export class RenewerLink implements ThreadUser {
   readonly idle = new IdleWatch(() => this.#stop());
   readonly cancellations = new Cancellations();
+  /** The ids of cancelled waits that the renewer has yet to get. */
+  readonly #unsent: string[] = [];
   /** The claims that the renewer keeps. */
   table = this.#newTable();
   readonly #sidecar: Sidecar;
@@ -70,9 +72,22 @@ export class RenewerLink implements ThreadUser {
     this.send({ kind: "close", clientId });
   }
 
-  cancelWait(claimId: string, locks: string[]): void {
+  /** Without a 202, the closed connection has most likely cancelled the wait, so the command can share a wake-up of the worker. */
+  cancelWait(claimId: string, locks: string[], isAccepted: boolean): void {
     if (this.#streams.size) this.cancellations.add(claimId, locks);
-    this.send({ kind: "abandon", claimId });
+    this.#unsent.push(claimId);
+    if (isAccepted) this.#sendCancellations();
+    else if (this.#unsent.length === 1) setTimeout(() => this.#sendCancellations(), RETRY_MS).unref();
+  }
+
+  /** For a release that waits for them. */
+  hurryCancellations(): void {
+    this.#sendCancellations();
+    this.send({ kind: "hurry" });
+  }
+
+  #sendCancellations(): void {
+    for (const claimId of this.#unsent.splice(0)) this.send({ kind: "abandon", claimId });
   }
 
   send(command: Command): void {

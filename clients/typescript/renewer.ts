@@ -22,7 +22,9 @@ export type Command =
   | { kind: "retire"; clientId: string }
   | { kind: "rebind" }
   /** Lets a granted claim end with its lease, and cancels the wait for an outcome. */
-  | { kind: "abandon"; claimId: string };
+  | { kind: "abandon"; claimId: string }
+  /** A release waits for the `abandon` commands so far. */
+  | { kind: "hurry" };
 
 export type Report =
   | { kind: "opened"; error?: PlainError }
@@ -108,6 +110,8 @@ export class Renewer {
   #abandoned: string[] = [];
   #timer: NodeJS.Timeout | undefined;
   #due = Infinity;
+  /** When `#abandoned` may be sent next. Steady cancellations share requests. */
+  #abandonAt = 0;
   #isRenewing = false;
   #isStopped = false;
 
@@ -138,6 +142,9 @@ export class Renewer {
         return this.#rebind();
       case "abandon":
         this.#abandoned.push(command.claimId);
+        return this.#renewBy(this.#abandonAt);
+      case "hurry":
+        this.#abandonAt = 0;
         return this.#renewBy(0);
     }
   }
@@ -225,12 +232,13 @@ export class Renewer {
     this.#scan();
     if (!this.#streams.clientId) this.#settleAbandoned(Infinity); // nothing keeps them alive
     const now = monotonic();
+    this.#abandonAt = this.#abandoned.length > BATCH_MAX ? 0 : now + RETRY_MS;
     const ripe = this.#live().filter((claim) => claim.ripe <= now);
     for (const claim of ripe) claim.plan(); // before the request, so that a `rebind` during it is not overwritten
     let due: number;
     try {
       await this.#renew(ripe);
-      due = this.#abandoned.length ? 0 : Infinity;
+      due = this.#abandoned.length ? this.#abandonAt : Infinity;
       for (const claim of this.#live()) due = Math.min(due, claim.due);
     } catch {
       for (const claim of ripe) claim.ripe = 0; // the deadlines stand

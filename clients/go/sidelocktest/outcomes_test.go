@@ -177,6 +177,35 @@ func TestAReleaseDoesNotOvertakeACancellation(t *testing.T) {
 	})
 }
 
+func TestAReleaseDoesNotWaitForCancellationsWhileAnotherCallWantsTheLock(t *testing.T) {
+	server := sidelocktest.Start(t)
+	proxy, accepted := reportingAccepts(t, server, func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.Method == "POST" || r.URL.Query().Has("unused") {
+			time.Sleep(400 * time.Millisecond)
+		}
+		return false
+	})
+	client, request := sidelock.New(proxy.URL), sidelock.Request{Lock: "a", Wait: hour, TTL: hour, Durable: true}
+	// On a busy machine, only some releases are quick.
+	for tries, took := 1, hour; took > 200*time.Millisecond; tries++ {
+		if tries > 10 {
+			t.Fatal("each release waits")
+		}
+		holder := must(client.Lock(background, request))
+		ctx, cancel := context.WithCancel(background)
+		cancelled := lockAndRelease(ctx, client, request)
+		<-accepted
+		next := lockAndRelease(background, client, request)
+		<-accepted
+		began := time.Now()
+		cancel()
+		must(0, holder.Release())
+		took = time.Since(began)
+		<-cancelled
+		must(0, <-next)
+	}
+}
+
 func TestAWaitKeepsItsClaimAndItsPlaceWhenTheStreamBreaks(t *testing.T) {
 	server, logged := sidelocktest.Start(t), captureLog(t)
 	holder := server.Hold(t, sidelock.Request{Lock: "a"})

@@ -30,6 +30,7 @@ class Keeper:
         self._timed: set[Claim] = set()
         self.durable_in_test: set[Claim] = set()
         self._abandoned: list[str] = []
+        self._round_at = 0.0  # when `_renew_due` last began
         self._retired = RetiredStreams(lambda claim: claim.id in self._bound)
         # Two threads, so that a sidecar that hangs cannot delay the report of a loss.
         self._renewals = Alarm("renewals", self._renew_due)
@@ -75,7 +76,7 @@ class Keeper:
     def cancel_wait(self, claim: Claim) -> None:
         """Ends a request whose outcome is still to come on the stream, and unbinds a grant."""
         self._abandoned.append(claim.id)
-        self._renewals.set(0)
+        self._renewals.set(self._round_at + RETRY)  # steady cancellations share rounds
 
     def lose(self, claim: Claim, reason: str, trace_id: str | None = None) -> None:
         with self._mutex:
@@ -132,7 +133,7 @@ class Keeper:
         return min((claim.deadline for claim in self._timed.copy()), default=math.inf)
 
     def _renew_due(self) -> float:
-        now = monotonic()
+        now = self._round_at = monotonic()
         ripe = [claim for claim in self._bound.copy().values() if claim.ripe <= now]
         for claim in ripe:
             claim.schedule()  # before the request, so that a `rebind` during it is not overwritten
@@ -166,7 +167,9 @@ class Keeper:
         client_id = run(self.streams.current(BLOCKING)).client_id
         for start in range(0, len(claims), BATCH_MAX):
             self._send(client_id, "claims", [claim.id for claim in claims[start : start + BATCH_MAX] if claim.id in self._bound])
-        while batch := self._abandoned[:BATCH_MAX]:
+        # Not until the list is empty: steady cancellations would then keep the next renewals from being sent.
+        for _ in range(0, len(self._abandoned), BATCH_MAX):
+            batch = self._abandoned[:BATCH_MAX]
             self._send(client_id, "abandon", batch)
             del self._abandoned[: len(batch)]
 

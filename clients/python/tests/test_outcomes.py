@@ -10,6 +10,8 @@ import threading
 import pytest
 from relay import Relay, response
 from sidelock import FOREVER, AsyncClient, Client, LockError, _outcomes
+from sidelock._claim import Claim
+from sidelock._keeper import Keeper
 from sidelock._log import _warned_at
 from sidelock._outage import Outage
 from waits import LONG, eventually, in_thread, queued
@@ -54,6 +56,21 @@ def test_cancellation_needs_no_delete_to_leave_the_queue(client, url, name, dura
         asyncio.run(main(relay, count_202(relay)))
         queued(client, name, 0)
     assert any(head.startswith("DELETE") for head in relay.heads)
+
+
+def test_endless_cancellations_do_not_hold_up_renewals(client, name, monkeypatch):
+    send, sent = Keeper._send, []
+
+    def send_and_cancel(keeper, client_id, field, claim_ids):
+        send(keeper, client_id, field, claim_ids)
+        sent.append(field)
+        keeper.cancel_wait(Claim("gone", False))
+
+    with client.lock(name, ttl=3) as lock, monkeypatch.context() as patch:
+        patch.setattr(Keeper, "_send", send_and_cancel)
+        eventually(lambda: sent.count("claims") >= 3)
+        lock.check()
+    assert "abandon" in sent
 
 
 def test_waiter_keeps_its_claim_when_the_stream_is_cut(client, url, name):

@@ -28,6 +28,8 @@ struct State {
     given_up_count: u64,
     /// By lock, the count at its last such claim, until that is cancelled.
     last_given_up: HashMap<String, u64>,
+    /// By lock, the newest request that waits for it on the stream.
+    newest_waiter: HashMap<String, u64>,
     has_ended: bool,
 }
 
@@ -64,9 +66,11 @@ impl Outcomes {
     }
 
     /// Ends when the waits for these locks that were given up until now are cancelled. `None` if they are already.
+    /// A lock that a call still wants does not count: it does not become free, and steady cancellations would delay each release.
     pub(crate) fn cancellations(&self, locks: &BTreeMap<String, u64>) -> Option<impl Future<Output = ()>> {
         let state = locked(&self.state);
-        let count = *locks.keys().filter_map(|lock| state.last_given_up.get(lock)).max()?;
+        let unwanted = locks.keys().filter(|lock| !state.newest_waiter.contains_key(*lock));
+        let count = *unwanted.filter_map(|lock| state.last_given_up.get(lock)).max()?;
         let mut cancelled = self.cancelled_count.subscribe();
         Some(async move { drop(cancelled.wait_for(|it| *it >= count).await) })
     }
@@ -109,6 +113,7 @@ impl Outcome {
     /// Records the 202. Only such a claim is abandoned: a grant would lose its stream, and so outlive a process that ends
     /// before its `DELETE`.
     pub(crate) fn set_waiting(&mut self, claim_id: Arc<str>, locks: Vec<String>) {
+        locked(&self.outcomes.state).newest_waiter.extend(locks.iter().map(|lock| (lock.clone(), self.request_id)));
         self.waiting_claim = Some((claim_id, locks));
     }
 
@@ -126,8 +131,15 @@ impl Outcome {
 
 impl Drop for Outcome {
     fn drop(&mut self) {
-        if let Some((_, (claim_id, locks))) = self.outcomes.remove(self.request_id).zip(self.waiting_claim.take()) {
-            let mut state = locked(&self.outcomes.state);
+        let is_pending = self.outcomes.remove(self.request_id).is_some();
+        let Some((claim_id, locks)) = self.waiting_claim.take() else { return };
+        let mut state = locked(&self.outcomes.state);
+        for lock in &locks {
+            if state.newest_waiter.get(lock) == Some(&self.request_id) {
+                state.newest_waiter.remove(lock);
+            }
+        }
+        if is_pending {
             state.given_up.push(claim_id.to_string());
             state.given_up_count += 1;
             let count = state.given_up_count;

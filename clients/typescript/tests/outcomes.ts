@@ -116,6 +116,26 @@ test("a release waits for an earlier cancellation of its own lock, but not for e
   await call;
 });
 
+test("a release does not wait for cancellations while another call wants the lock", async (t) => {
+  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  // On a busy machine, only some releases are quick.
+  for (let tries = 1, tookMs = Infinity; tookMs > 200; tries++) {
+    assert.ok(tries <= 10, "each release waits");
+    const [name, stop] = [`a${tries}`, new AbortController()];
+    const held = await client.lock(name, { durable: true, ttlMs: 600_000 });
+    const cancelled = assert.rejects(client.lock(name, { waitMs, signal: stop.signal }), { name: "AbortError" });
+    const next = client.lock(name, { waitMs, durable: true });
+    await until(() => seen.accepted >= 2 * tries);
+    await client.read(name); // lets the calls read their 202
+    const began = performance.now();
+    stop.abort();
+    await held.release();
+    tookMs = performance.now() - began;
+    await cancelled;
+    await (await next).release();
+  }
+});
+
 test("an outcome can be a refusal, with its holder", async (t) => {
   await server.hold("a");
   const { client, seen } = await startProxy(t);

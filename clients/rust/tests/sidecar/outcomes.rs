@@ -108,6 +108,35 @@ async fn a_release_waits_for_an_earlier_cancellation_of_its_own_lock_but_not_for
     panic!("the release of another lock waits too");
 }
 
+#[tokio::test]
+async fn a_release_does_not_wait_for_cancellations_while_another_call_wants_the_lock() {
+    let server = Server::start();
+    // On a busy machine, only some releases are quick.
+    for _ in 0..10 {
+        let url = server.url.clone();
+        let relay = Relay::start(move |request| match request.starts_with("POST /v1/clients/") {
+            true => Route::Unanswered(url.clone()),
+            false => Route::To(url.clone()),
+        });
+        let (client, request) = (relay.client(), endless("a").durable());
+        let held = client.lock(request.clone()).await.unwrap();
+        let mut cancelled = Box::pin(client.lock(endless("a")));
+        until_accepted(&relay, cancelled.as_mut()).await;
+        let next = begin(relay.client(), request);
+        relay.has_seen(2, ACCEPTED).await;
+        client.read("a").await.unwrap(); // lets the call read its 202
+        drop(cancelled);
+        let began = Instant::now();
+        held.release().await.unwrap();
+        let took = began.elapsed();
+        next.await.unwrap().unwrap().release().await.unwrap();
+        if took < Duration::from_millis(200) {
+            return;
+        }
+    }
+    panic!("each release waits");
+}
+
 #[test]
 fn the_end_of_a_runtime_frees_a_durable_grant_that_nobody_has_read() {
     let (server, app, rival) = (Server::start(), runtime(), runtime());

@@ -144,7 +144,7 @@ final class Acquisition {
     private void beginClaim() {
         claim = new KeptClaim(keeper, Sidecar.newId(), request, reentry);
         mayExist = mayWaitOnStream = false;
-        keeper.add(claim);
+        keeper.add(claim, waitMs > 0);
     }
 
     void send() {
@@ -307,7 +307,9 @@ final class Acquisition {
     /** Any thread may call this before {@link #giveBack}, so that the caller's next release comes after the cancellation. */
     void cancelWait() {
         var unused = claim;
-        if (unused != null && mayWaitOnStream) keeper.cancelWait(unused);
+        if (unused == null) return;
+        keeper.endWait(unused);
+        if (mayWaitOnStream) keeper.cancelWait(unused);
     }
 
     /** Ends the attempt, and undoes a claim that the caller does not get. */
@@ -324,6 +326,7 @@ final class Acquisition {
         claim = null;
         if (unused == null) return CompletableFuture.completedFuture(null);
         keeper.remove(unused);
+        keeper.endWait(unused);
         if (!mayExist) {
             keeper.retire(unused);
             return CompletableFuture.completedFuture(null);

@@ -47,6 +47,8 @@ final class Keeper {
     private final Set<String> abandoned = new HashSet<>();
     /** By lock, the last of these ids that has waited for it. */
     private final Map<Object, String> lastCancelled = new HashMap<>();
+    /** By lock, the newest claim that waits for it. */
+    private final Map<Object, KeptClaim> newestWaiter = new HashMap<>();
     /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
     private final Set<KeptClaim> users = new HashSet<>();
     /** The claims that were granted during a test; null without a {@link TestServer}. */
@@ -60,6 +62,8 @@ final class Keeper {
     /** The next round; null if none is planned. */
     private Future<?> wake;
     private long wakeAt;
+    /** When the last round began. */
+    private long roundAt = System.nanoTime();
     private boolean inRound;
     /** Completes at the end of the next round that begins; null unless a release waits for that. */
     private CompletableFuture<Void> awaitedRound;
@@ -120,9 +124,15 @@ final class Keeper {
     synchronized boolean isCurrent(ClientStream other) { return stream == other; }
 
     /** Call it before the claim is sent, because the event of its loss can overtake its grant. */
-    synchronized void add(KeptClaim claim) {
+    synchronized void add(KeptClaim claim, boolean mayWait) {
         users.add(claim);
         if (!claim.isDurable) claims.put(claim.id, claim);
+        if (mayWait) for (var lock : claim.names) newestWaiter.put(lock, claim);
+    }
+
+    /** Can be repeated. */
+    synchronized void endWait(KeptClaim claim) {
+        for (var lock : claim.names) newestWaiter.remove(lock, claim);
     }
 
     /** Ends the renewals of a claim. */
@@ -193,6 +203,7 @@ final class Keeper {
     boolean hasTestEnded() { return testEnd != null && testEnd.isDone(); }
 
     synchronized void recordGrant(KeptClaim claim) {
+        endWait(claim);
         if (grantedInTest != null) grantedInTest.add(claim);
     }
 
@@ -232,15 +243,19 @@ final class Keeper {
     synchronized void cancelWait(KeptClaim claim) {
         if (stream == null) return;
         abandoned.add(claim.id);
-        for (var lock : claim.request.names()) lastCancelled.put(lock, claim.id);
-        wakeBy(System.nanoTime());
+        for (var lock : claim.names) lastCancelled.put(lock, claim.id);
+        wakeBy(roundAt + Sidecar.RETRY.toNanos()); // steady cancellations share rounds
     }
 
-    /** A release that overtook a cancellation would give its lock to a caller that has gone. */
-    void awaitCancellations(Request released) {
+    /**
+     * A release that overtook a cancellation would give its lock to a caller that has gone. A lock that a call still wants does
+     * not count: it does not become free, and steady cancellations would delay each release.
+     */
+    void awaitCancellations(KeptClaim released) {
         CompletableFuture<Void> round;
         synchronized (this) {
-            if (lastCancelled.isEmpty() || released.names().stream().noneMatch(lastCancelled::containsKey)) return;
+            if (lastCancelled.isEmpty()) return;
+            if (released.names.stream().noneMatch(it -> lastCancelled.containsKey(it) && !newestWaiter.containsKey(it))) return;
             if (awaitedRound == null) awaitedRound = new CompletableFuture<>();
             round = awaitedRound;
             wakeBy(System.nanoTime());
@@ -261,6 +276,7 @@ final class Keeper {
         if (inRound || claims.isEmpty() && abandoned.isEmpty()) return;
         var awaited = awaitedRound;
         Threads.POOL.execute(() -> round(awaited));
+        roundAt = System.nanoTime();
         awaitedRound = null;
         inRound = true;
     }

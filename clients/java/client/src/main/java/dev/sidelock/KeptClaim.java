@@ -23,7 +23,8 @@ final class KeptClaim {
     record ReentryKey(Keeper keeper, Thread thread, Set<?> locksAndModes) {}
 
     final String id;
-    final Request request;
+    /** Of its locks. */
+    final List<?> names;
     final boolean isDurable;
     private final boolean isAsyncRelease;
     private final Keeper keeper;
@@ -51,7 +52,7 @@ final class KeptClaim {
     KeptClaim(Keeper keeper, String id, Request request, ReentryKey reentry) {
         this.keeper = keeper;
         this.id = id;
-        this.request = request;
+        names = request.names();
         isDurable = request.isDurable();
         isAsyncRelease = request.isAsyncRelease();
         this.reentry = reentry;
@@ -206,7 +207,7 @@ final class KeptClaim {
         }
         // The sidecar may not know of the loss, and would count a release.
         var headers = wasLost && !isUnused ? "Prefer: lost\r\n" : isAsyncRelease ? "Prefer: respond-async\r\n" : "";
-        if (!wasLost) keeper.awaitCancellations(request);
+        if (!wasLost) keeper.awaitCancellations(this);
         try {
             keeper.sidecar.release(path, headers, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
             hasEnded = true;

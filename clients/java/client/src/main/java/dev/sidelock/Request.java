@@ -2,6 +2,7 @@ package dev.sidelock;
 
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -101,7 +102,10 @@ public final class Request {
     long number(String field, long absent) { return body.get(field) instanceof Number number ? number.longValue() : absent; }
     long waitMs() { return number("wait_ms", Boolean.TRUE.equals(body.get("queue")) ? WAIT_MS_MAX : 0); }
 
-    List<?> names() { return locksAndModes().stream().map(lock -> lock.get(0)).toList(); }
+    List<?> names() {
+        if (!(body.get("locks") instanceof List<?> locks)) return Collections.singletonList(body.get("lock"));
+        return locks.stream().map(lock -> lock instanceof Map<?, ?> fields ? fields.get("name") : lock).toList();
+    }
 
     /** Whether this asks for nothing but the lock of this name, and for itself alone. */
     boolean isExclusiveOn(String name) { return locksAndModes().equals(Set.of(List.of(name, "exclusive"))); }

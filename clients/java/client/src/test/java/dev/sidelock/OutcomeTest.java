@@ -112,6 +112,23 @@ class OutcomeTest {
         }
     }
 
+    @Test void a_release_does_not_wait_for_cancellations_while_another_call_wants_the_lock() throws Exception {
+        held.release();
+        change = text -> text.contains("\"abandon\"") ? null : text;
+        // On a busy machine, only some releases are quick.
+        for (long tries = 1, took = Long.MAX_VALUE; took > Duration.ofMillis(200).toNanos(); tries++) {
+            assertTrue(tries <= 10, "each release waits");
+            var own = client.lock(durable);
+            var cancelled = beginWait(durable);
+            var next = beginWait(durable);
+            long began = System.nanoTime();
+            cancelled.cancel(false);
+            own.release();
+            took = System.nanoTime() - began;
+            next.get();
+        }
+    }
+
     @Test void a_grant_that_crosses_a_cancellation_is_released() throws Exception {
         var waiter = beginWait(durable);
         change = text -> text.contains(OUTCOME) ? null : text;

@@ -6,14 +6,16 @@ import sys
 
 from ._address import dev_server_uses
 from ._claim import Claim
+from ._cleanup import CALLER_WAIT
 from ._clock import monotonic
 from ._connection import Json
 from ._connection_limit import connections_max
 from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, NoAnswer, is_not_found
 from ._io import IO, Interruptible
+from ._latch import Latch
 from ._link import Link
-from ._options import with_option_names
+from ._options import lock_names, with_option_names
 from ._outage import FINAL_CODES, Outage, is_outage
 from ._outcomes import Outcome
 
@@ -46,6 +48,8 @@ class Acquisition:
             self._wait_ms = max((self._wait_until - monotonic()) * 1000, 1)
 
     async def run(self) -> None:
+        if self._link.withdrawals and self._wait_ms == 0:
+            await self._await_withdrawals()
         while True:
             existed, self._was_sent = self._may_exist, False
             try:
@@ -65,8 +69,10 @@ class Acquisition:
         self.claim.released = True
         self._link.keeper.forget(self.claim)
         path = f"/v1/claims/{self.claim.id}?unused=true"
+        done, names = Latch(), lock_names(self._body) if self._may_wait_on_stream else []
         try:
             if self._may_wait_on_stream:
+                self._link.withdrawals.update(dict.fromkeys(names, done))
                 self._link.keeper.cancel_wait(self.claim)
             if self._may_exist and can_wait:
                 await self._link.cleanup.delete(io, path)
@@ -74,6 +80,17 @@ class Acquisition:
                 self._link.cleanup.delete_later(path)
         finally:
             self._link.keeper.idle.unpin(self.claim.id)
+            for name in names:
+                if self._link.withdrawals.get(name) is done:
+                    self._link.withdrawals.pop(name, None)
+            done.set()
+
+    async def _await_withdrawals(self) -> None:
+        """A try would otherwise find its lock taken by a task that the app has cancelled, but not awaited."""
+        until = monotonic() + CALLER_WAIT
+        for name in lock_names(self._body):
+            if done := self._link.withdrawals.get(name):
+                await self._io.wait(done, until - monotonic())
 
     async def _attempt(self) -> None:
         claim, keeper = self.claim, self._link.keeper

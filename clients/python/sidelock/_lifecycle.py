@@ -19,7 +19,7 @@ from ._io import BLOCKING, IO, Interruptible, run
 from ._latch import Latch
 from ._link import Link, link_to
 from ._log import logger
-from ._options import Namer, name_fields
+from ._options import Namer, lock_names, name_fields
 from ._owners import Block, with_statement
 from ._reentry import Entry
 from ._sidecar import Sidecar, claim_path
@@ -76,8 +76,7 @@ class BaseLock:
         self._deliverer: Actor | None = None  # runs `on_loss` now
 
     def __repr__(self) -> str:
-        body, lost = self._request.body, self._claim.lost or self._reported
-        names = [body["lock"]] if "lock" in body else [it.get("name") for it in body.get("locks", ())]
+        names, lost = lock_names(self._request.body), self._claim.lost or self._reported
         state = f"lost ({lost.reason})" if lost else self._state
         return f"<sidelock.{type(self).__name__} {self.tokens or names} {state}>"
 

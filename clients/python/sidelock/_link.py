@@ -5,6 +5,7 @@ import os
 
 from ._cleanup import Cleanup
 from ._keeper import Keeper
+from ._latch import Latch
 from ._pool import Pool
 from ._sidecar import Sidecar
 from ._threads import warn_if_disabled
@@ -18,6 +19,7 @@ class Link:
         self.pool = Pool(sidecar)
         self.keeper = Keeper(self.pool)
         self.cleanup = Cleanup(self.pool)
+        self.withdrawals: dict[str, Latch] = {}  # by lock, the last cancelled wait, until it is deleted
         self.waits_in_test: dict[Wait, str | None] = {}  # each with the name of its lock, unless it has several
 
 

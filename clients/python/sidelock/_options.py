@@ -72,6 +72,10 @@ def name_fields(locks: Sequence[object]) -> Json:
     return {"locks": [{"name": lock} if isinstance(lock, str) else lock for lock in locks]}
 
 
+def lock_names(body: Json) -> list[str]:
+    return [body["lock"]] if "lock" in body else [str(it.get("name")) for it in body.get("locks", ())]
+
+
 def with_option_names(error: LockError) -> LockError:
     """Words a refusal with this package's options. Only the sidecar decides which fields exist: it may be newer."""
     if error.code != "invalid-request":

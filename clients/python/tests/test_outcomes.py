@@ -1,16 +1,19 @@
 """A waiting call gets its response on the stream."""
 
 import asyncio
+import contextlib
 import re
 import socket
 import subprocess
 import sys
 import threading
+import time
 
 import pytest
 from relay import Relay, response
 from sidelock import FOREVER, AsyncClient, Client, LockError, _outcomes
 from sidelock._claim import Claim
+from sidelock._cleanup import Cleanup
 from sidelock._keeper import Keeper
 from sidelock._log import _warned_at
 from sidelock._outage import Outage
@@ -56,6 +59,31 @@ def test_cancellation_needs_no_delete_to_leave_the_queue(client, url, name, dura
         asyncio.run(main(relay, count_202(relay)))
         queued(client, name, 0)
     assert any(head.startswith("DELETE") for head in relay.heads)
+
+
+def test_try_waits_for_a_cancellation_that_nobody_awaits(url, name, monkeypatch):
+    delete = Cleanup.delete
+
+    async def delete_late(*arguments):
+        await asyncio.sleep(0.1)
+        await delete(*arguments)
+
+    async def main(relay, accepted):
+        own = AsyncClient(relay.url)
+        held = await own.lock(name, durable=True).acquire()
+        task = asyncio.create_task(own.lock(name, wait=FOREVER).acquire())
+        await asyncio.to_thread(eventually, lambda: accepted)
+        monkeypatch.setattr(Cleanup, "delete", delete_late)
+        began = time.monotonic()
+        task.cancel()
+        await held.release()
+        with contextlib.suppress(LockError):  # on a busy machine, the try gives up on the cancellation
+            await (await own.lock(name).acquire()).release()
+        assert time.monotonic() - began >= 0.09
+        await asyncio.wait([task])
+
+    with Relay(url) as relay:
+        asyncio.run(main(relay, count_202(relay)))
 
 
 def test_endless_cancellations_do_not_hold_up_renewals(client, name, monkeypatch):

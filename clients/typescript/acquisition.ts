@@ -106,11 +106,15 @@ export class Acquisition {
     const [claim, signal] = [this.#claim, this.#signal];
     signal?.throwIfAborted();
     this.#wasSent = false;
-    let reply = await this.#requestOnStream();
-    // A load balancer may have chosen a sidecar without our stream, and any sidecar can serve a durable claim.
-    if (claim.durable && reply.status === 404) reply = await this.#put(undefined, this.#timeoutMs);
-    claim.accept(this.#asked, sidecar.bodyOf(reply));
-    if (claim.isEarly(this.#asked, monotonic())) {
+    // The renewer keeps a grant alive, so its waiters could fill the sidecar for good. A full sidecar admits no PUT, but a renewal.
+    const wasGranted = claim.tokens.size > 0 && !claim.durable;
+    if (!wasGranted) {
+      let reply = await this.#requestOnStream();
+      // A load balancer may have chosen a sidecar without our stream, and any sidecar can serve a durable claim.
+      if (claim.durable && reply.status === 404) reply = await this.#put(undefined, this.#timeoutMs);
+      claim.accept(this.#asked, sidecar.bodyOf(reply));
+    }
+    if (wasGranted || claim.isEarly(this.#asked, monotonic())) {
       await sidecar.gate("deadline").pass({ timeoutMs: ANSWER_MAX_MS, signal }, (timeoutMs) => this.#refreshDeadline(timeoutMs));
     }
     signal?.throwIfAborted();

@@ -136,6 +136,20 @@ test("a release does not wait for cancellations while another call wants the loc
   }
 });
 
+test("a grant whose first renewal fails needs no second claim, which a full sidecar would refuse", async (t) => {
+  const hold = await server.hold("a");
+  let renewals = 0;
+  const { client, seen } = await startProxy(t, {
+    request: ({ url }, response) => /^\/v1\/claims\/\w+\/renew/.test(url!) && ++renewals === 1 && response.writeHead(429).end(),
+  });
+  const call = client.lock("a", { waitMs, ttlMs: 6000 });
+  await until(() => seen.accepted);
+  await sleep(2100); // a third of the lease, so that the call asks for a later deadline
+  await hold.release();
+  await (await call).release();
+  assert.deepEqual([seen.claims.length, renewals], [1, 2]);
+});
+
 test("an outcome can be a refusal, with its holder", async (t) => {
   await server.hold("a");
   const { client, seen } = await startProxy(t);

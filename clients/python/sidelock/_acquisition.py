@@ -95,17 +95,11 @@ class Acquisition:
     async def _attempt(self) -> None:
         claim, keeper = self.claim, self._link.keeper
         keeper.idle.pin(claim.id)
-        claim.client_id = None
-        keeper.expect(claim)
-        try:
-            answer = await self._request_on_stream()
-        except LockLost as error:
-            if not (claim.durable and is_not_found(error)):
-                raise
-            answer = await self._put("", self._timeout())  # a load balancer has chosen a sidecar without our stream
-        claim.accept(self._asked, answer)
+        was_granted = bool(claim.tokens) and not claim.durable  # a full sidecar would refuse another PUT, but admits a renewal
+        if not was_granted:
+            await self._request_grant()
         # The safe time counts from the grant, and after a wait nobody knows when that was.
-        if claim.is_early(self._asked, monotonic()):
+        if was_granted or claim.is_early(self._asked, monotonic()):
             await self._refresh_deadline()
         if claim.lost:
             raise claim.lost
@@ -115,6 +109,18 @@ class Acquisition:
             keeper.keep(claim)
             if keeper.streams.open_client_id() != claim.client_id:
                 keeper.rebind()
+
+    async def _request_grant(self) -> None:
+        claim = self.claim
+        claim.client_id = None
+        self._link.keeper.expect(claim)
+        try:
+            answer = await self._request_on_stream()
+        except LockLost as error:
+            if not (claim.durable and is_not_found(error)):
+                raise
+            answer = await self._put("", self._timeout())  # a load balancer has chosen a sidecar without our stream
+        claim.accept(self._asked, answer)
 
     async def _request_on_stream(self) -> Json:
         """The response to the claim, from the request itself or from the stream."""

@@ -86,6 +86,19 @@ def test_try_waits_for_a_cancellation_that_nobody_awaits(url, name, monkeypatch)
         asyncio.run(main(relay, count_202(relay)))
 
 
+def test_grant_whose_first_renewal_fails_needs_no_second_claim(client, url, name):
+    held, refusals = client.lock(name).acquire(), [response(429)]
+    with Relay(url) as relay:
+        accepted = count_202(relay)
+        relay.intercept = lambda head: head.startswith("POST /v1/claims/") and refusals and refusals.pop()
+        waiter = in_thread(Client(relay.url).lock(name, wait=FOREVER, ttl=6).acquire)
+        eventually(lambda: accepted)
+        time.sleep(2.1)  # a third of the lease, so that the call asks for a later deadline
+        held.release()
+        waiter.result(LONG).release()
+    assert not refusals and len(claim_ids(relay)) == 1
+
+
 def test_endless_cancellations_do_not_hold_up_renewals(client, name, monkeypatch):
     send, sent = Keeper._send, []
 

@@ -3,6 +3,7 @@
 import math
 import secrets
 import sys
+import threading
 
 from ._address import dev_server_uses
 from ._claim import Claim
@@ -14,7 +15,7 @@ from ._durations import ANSWER_MAX, RETRY
 from ._errors import LockError, LockLost, NoAnswer, is_not_found
 from ._io import IO, Interruptible
 from ._latch import Latch
-from ._link import Link
+from ._link import Link, Withdrawal
 from ._options import lock_names, with_option_names
 from ._outage import FINAL_CODES, Outage, is_outage
 from ._outcomes import Outcome
@@ -69,10 +70,11 @@ class Acquisition:
         self.claim.released = True
         self._link.keeper.forget(self.claim)
         path = f"/v1/claims/{self.claim.id}?unused=true"
-        done, names = Latch(), lock_names(self._body) if self._may_wait_on_stream else []
+        withdrawal = Withdrawal(Latch(), threading.get_ident(), monotonic() + CALLER_WAIT)
+        names = lock_names(self._body) if self._may_wait_on_stream else []
         try:
             if self._may_wait_on_stream:
-                self._link.withdrawals.update(dict.fromkeys(names, done))
+                self._link.withdrawals.update(dict.fromkeys(names, withdrawal))
                 self._link.keeper.cancel_wait(self.claim)
             if self._may_exist and can_wait:
                 await self._link.cleanup.delete(io, path)
@@ -81,16 +83,16 @@ class Acquisition:
         finally:
             self._link.keeper.idle.unpin(self.claim.id)
             for name in names:
-                if self._link.withdrawals.get(name) is done:
+                if self._link.withdrawals.get(name) is withdrawal:
                     self._link.withdrawals.pop(name, None)
-            done.set()
+            withdrawal.done.set()
 
     async def _await_withdrawals(self) -> None:
         """A try would otherwise find its lock taken by a task that the app has cancelled, but not awaited."""
-        until = monotonic() + CALLER_WAIT
-        for name in lock_names(self._body):
-            if done := self._link.withdrawals.get(name):
-                await self._io.wait(done, until - monotonic())
+        for withdrawal in [it for name in lock_names(self._body) if (it := self._link.withdrawals.get(name))]:
+            would_hold_it_up = self._io.blocks and withdrawal.thread == threading.get_ident()
+            if not would_hold_it_up and (left := withdrawal.overdue_at - monotonic()) > 0:
+                await self._io.wait(withdrawal.done, left)
 
     async def _attempt(self) -> None:
         claim, keeper = self.claim, self._link.keeper

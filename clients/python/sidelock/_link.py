@@ -2,6 +2,7 @@
 
 import atexit
 import os
+from typing import NamedTuple
 
 from ._cleanup import Cleanup
 from ._keeper import Keeper
@@ -12,6 +13,14 @@ from ._threads import warn_if_disabled
 from ._wait import Wait
 
 
+class Withdrawal(NamedTuple):
+    """A cancelled wait, until its claim is deleted."""
+
+    done: Latch
+    thread: int
+    overdue_at: float  # its event loop may have stopped
+
+
 class Link:
     def __init__(self, sidecar: Sidecar) -> None:
         warn_if_disabled()
@@ -19,7 +28,7 @@ class Link:
         self.pool = Pool(sidecar)
         self.keeper = Keeper(self.pool)
         self.cleanup = Cleanup(self.pool)
-        self.withdrawals: dict[str, Latch] = {}  # by lock, the last cancelled wait, until it is deleted
+        self.withdrawals: dict[str, Withdrawal] = {}  # by lock, the last one
         self.waits_in_test: dict[Wait, str | None] = {}  # each with the name of its lock, unless it has several
 
 

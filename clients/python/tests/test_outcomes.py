@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+import timeit
 
 import pytest
 from relay import Relay, response
@@ -84,6 +85,28 @@ def test_try_waits_for_a_cancellation_that_nobody_awaits(url, name, monkeypatch)
 
     with Relay(url) as relay:
         asyncio.run(main(relay, count_202(relay)))
+
+
+def test_try_does_not_wait_for_a_withdrawal_that_cannot_go_on(url, name, monkeypatch):
+    async def never_delete(*_):
+        await asyncio.Event().wait()
+
+    async def cancel_a_wait(relay, accepted):
+        task = asyncio.create_task(AsyncClient(relay.url).lock(name, wait=FOREVER).acquire())
+        await asyncio.to_thread(eventually, lambda: accepted)
+        monkeypatch.setattr(Cleanup, "delete", never_delete)
+        task.cancel()
+        await asyncio.sleep(0)
+        return task
+
+    def quickest_try(own):
+        return min(timeit.repeat(lambda: own.try_lock(name), number=1, repeat=10))
+
+    with Relay(url) as relay, Client(relay.url).lock(name), asyncio.Runner() as runner:
+        task = runner.run(cancel_a_wait(relay, count_202(relay)))
+        assert quickest_try(Client(relay.url)) < 0.2
+        assert in_thread(lambda: quickest_try(Client(relay.url))).result(LONG) < 0.2
+        assert not task.done()
 
 
 def test_grant_whose_first_renewal_fails_needs_no_second_claim(client, url, name):

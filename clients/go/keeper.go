@@ -111,7 +111,7 @@ func (k *keeper) planAbandon() {
 
 // awaitCancellations keeps a release of these locks from overtaking the cancellations of their waiters.
 func (k *keeper) awaitCancellations(locks []string) {
-	cancelled := k.waiters.ofUnwanted(locks)
+	cancelled := k.waiters.toAwait(locks)
 	if len(cancelled) == 0 {
 		return
 	}

@@ -10,11 +10,20 @@ import (
 // cancellationWaitMax is how long a release waits for cancellations. A sidecar confirms them much sooner, unless it hangs.
 const cancellationWaitMax = 250 * time.Millisecond
 
+// wantedInterval is how often the releases of a lock wait while a call still wants it. Steady cancellations would otherwise
+// delay each of them.
+const wantedInterval = time.Second
+
 // waiters lists the waiting calls. A release that overtook the cancellation of one would give its lock to that call.
 type waiters struct {
 	mutex     sync.Mutex
-	byLock    map[string]*list.List // of *waiter, oldest first
-	cancelled map[string]*waiter    // by claim id
+	byLock    map[string]*waiterList
+	cancelled map[string]*waiter // by claim id
+}
+
+type waiterList struct {
+	list.List           // of *waiter, oldest first
+	awaitedAt time.Time // when a release last began to wait beside a call that wants the lock
 }
 
 type waiter struct {
@@ -33,11 +42,11 @@ func (w *waiters) add(ctx context.Context, request Request) *waiter {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
 	if w.byLock == nil {
-		w.byLock, w.cancelled = map[string]*list.List{}, map[string]*waiter{}
+		w.byLock, w.cancelled = map[string]*waiterList{}, map[string]*waiter{}
 	}
 	for _, name := range request.lockNames() {
 		if w.byLock[name] == nil {
-			w.byLock[name] = list.New()
+			w.byLock[name] = &waiterList{}
 		}
 		if added.places[name] == nil {
 			added.places[name] = w.byLock[name].PushBack(added)
@@ -85,29 +94,35 @@ func (w *waiters) remove(it *waiter) {
 	close(it.removed)
 }
 
-// ofUnwanted returns the waiters of those locks that no call wants any more. Any other lock does not become free, and steady
-// cancellations would delay each of its releases.
-func (w *waiters) ofUnwanted(locks []string) (cancelled []*waiter) {
+// toAwait returns the cancelled waiters that a release of these locks must not overtake.
+func (w *waiters) toAwait(locks []string) (cancelled []*waiter) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
 	for _, name := range locks {
 		if queue := w.byLock[name]; queue != nil {
-			cancelled = append(cancelled, ifAllCancelled(queue)...)
+			cancelled = append(cancelled, queue.toAwait()...)
 		}
 	}
 	return cancelled
 }
 
-// ifAllCancelled reads the contexts, because the goroutine of a cancelled call may not have run yet.
-func ifAllCancelled(queue *list.List) (all []*waiter) {
-	for place := queue.Back(); place != nil; place = place.Prev() {
-		it := place.Value.(*waiter)
-		if it.ctx.Err() == nil {
+// toAwait reads the contexts, because the goroutine of a cancelled call may not have run yet.
+func (l *waiterList) toAwait() (cancelled []*waiter) {
+	if l.Front().Value.(*waiter).ctx.Err() == nil {
+		return nil
+	}
+	hasWaited := time.Since(l.awaitedAt) < wantedInterval
+	for place := l.Back(); place != nil; place = place.Prev() {
+		if it := place.Value.(*waiter); it.ctx.Err() != nil {
+			cancelled = append(cancelled, it)
+		} else if hasWaited {
 			return nil
 		}
-		all = append(all, it)
 	}
-	return all
+	if len(cancelled) < l.Len() {
+		l.awaitedAt = time.Now()
+	}
+	return cancelled
 }
 
 func awaitRemoval(cancelled []*waiter) {

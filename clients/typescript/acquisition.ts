@@ -70,6 +70,8 @@ export class Acquisition {
     const endWait = this.#waitMs > 0 ? cancellations.beginWait(lockNames(this.#fields), this.#signal) : undefined;
     idle.pin(this);
     try {
+      const cancelled = endWait ? undefined : this.#keeper.renewer.whenCancelled(lockNames(this.#fields));
+      if (cancelled) await cancelled;
       const claim = await this.#repeatAttempts();
       if (!claim.durable && !claim.lost) idle.pin(claim);
       return claim;

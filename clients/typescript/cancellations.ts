@@ -1,8 +1,10 @@
 /** The cancelled waits that the sidecar may not know of yet. A release that overtook them would give its lock to one of them. */
-import { clearTimeout, setTimeout } from "./clock.js";
+import { clearTimeout, monotonic, setTimeout } from "./clock.js";
 
 /** A sidecar answers much sooner, unless it hangs or has no quorum. */
 const WAIT_MAX_MS = 250;
+/** While a call still wants a lock, its releases wait only this often. Steady cancellations would otherwise delay each of them. */
+const WANTED_INTERVAL_MS = 1000;
 
 interface Cancellation {
   locks: string[];
@@ -10,20 +12,28 @@ interface Cancellation {
   releases: (() => void)[];
 }
 
+/** A lock for which calls wait. */
+interface Demand {
+  /** Of the newest call. */
+  waiter: { signal: AbortSignal | undefined };
+  /** When a release last began to wait. */
+  awaitedAt: number;
+}
+
 export class Cancellations {
   /** By claim id. */
   readonly #pending = new Map<string, Cancellation>();
   /** By lock. The renewer settles cancellations in their order. */
   readonly #last = new Map<string, Cancellation>();
-  /** By lock, the newest call that waits for it. */
-  readonly #newest = new Map<string, { signal: AbortSignal | undefined }>();
+  /** By lock. */
+  readonly #demands = new Map<string, Demand>();
 
   /** Returns the function that ends the wait. */
   beginWait(locks: string[], signal: AbortSignal | undefined): () => void {
     const waiter = { signal };
-    for (const lock of locks) this.#newest.set(lock, waiter);
+    for (const lock of locks) this.#demands.set(lock, { waiter, awaitedAt: this.#demands.get(lock)?.awaitedAt ?? -Infinity });
     return () => {
-      for (const lock of locks) if (this.#newest.get(lock) === waiter) this.#newest.delete(lock);
+      for (const lock of locks) if (this.#demands.get(lock)?.waiter === waiter) this.#demands.delete(lock);
     };
   }
 
@@ -37,7 +47,7 @@ export class Cancellations {
   /** Undefined if no cancellation for these locks is on its way. */
   whenSettled(locks: Iterable<string>): Promise<void> | undefined {
     if (!this.#last.size) return undefined;
-    const awaited = [...locks].flatMap((lock) => (this.#isWanted(lock) ? [] : this.#last.get(lock) ?? []));
+    const awaited = [...locks].flatMap((lock) => this.#toAwait(lock) ?? []);
     if (!awaited.length) return undefined;
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, WAIT_MAX_MS);
@@ -65,9 +75,11 @@ export class Cancellations {
     this.settle(this.#pending.keys());
   }
 
-  /** Such a lock does not become free, and steady cancellations would delay each of its releases. */
-  #isWanted(lock: string): boolean {
-    const newest = this.#newest.get(lock);
-    return newest !== undefined && !newest.signal?.aborted;
+  #toAwait(lock: string): Cancellation | undefined {
+    const [last, demand] = [this.#last.get(lock), this.#demands.get(lock)];
+    if (!last || !demand || demand.waiter.signal?.aborted) return last;
+    if (monotonic() - demand.awaitedAt < WANTED_INTERVAL_MS) return undefined;
+    demand.awaitedAt = monotonic();
+    return last;
   }
 }

@@ -80,10 +80,13 @@ export class RenewerLink implements ThreadUser {
     else if (this.#unsent.length === 1) setTimeout(() => this.#sendCancellations(), RETRY_MS).unref();
   }
 
-  /** For a release that waits for them. */
-  hurryCancellations(): void {
+  /** For a release or a try, which must not overtake the cancelled waits for its locks. Undefined if it need not wait. */
+  whenCancelled(locks: Iterable<string>): Promise<void> | undefined {
+    const settled = this.cancellations.whenSettled(locks);
+    if (!settled) return undefined;
     this.#sendCancellations();
     this.send({ kind: "hurry" });
+    return settled;
   }
 
   #sendCancellations(): void {

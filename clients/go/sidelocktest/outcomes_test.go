@@ -177,7 +177,7 @@ func TestAReleaseDoesNotOvertakeACancellation(t *testing.T) {
 	})
 }
 
-func TestAReleaseDoesNotWaitForCancellationsWhileAnotherCallWantsTheLock(t *testing.T) {
+func TestOnlyOneReleaseInASecondWaitsForCancellationsWhileAnotherCallWantsTheLock(t *testing.T) {
 	server := sidelocktest.Start(t)
 	proxy, accepted := reportingAccepts(t, server, func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method == "POST" || r.URL.Query().Has("unused") {
@@ -186,22 +186,31 @@ func TestAReleaseDoesNotWaitForCancellationsWhileAnotherCallWantsTheLock(t *test
 		return false
 	})
 	client, request := sidelock.New(proxy.URL), sidelock.Request{Lock: "a", Wait: hour, TTL: hour, Durable: true}
+	shared := sidelock.Request{Lock: "a", Mode: "shared", TTL: hour, Durable: true}
 	// On a busy machine, only some releases are quick.
 	for tries, took := 1, hour; took > 200*time.Millisecond; tries++ {
 		if tries > 10 {
 			t.Fatal("each release waits")
 		}
-		holder := must(client.Lock(background, request))
-		ctx, cancel := context.WithCancel(background)
-		cancelled := lockAndRelease(ctx, client, request)
-		<-accepted
+		readers := []*sidelock.Lock{must(client.Lock(background, shared)), must(client.Lock(background, shared))}
+		var cancels []context.CancelFunc
+		var cancelled []<-chan error
+		for range readers {
+			ctx, cancel := context.WithCancel(background)
+			cancels, cancelled = append(cancels, cancel), append(cancelled, lockAndRelease(ctx, client, request))
+			<-accepted
+		}
 		next := lockAndRelease(background, client, request)
 		<-accepted
-		began := time.Now()
-		cancel()
-		must(0, holder.Release())
-		took = time.Since(began)
-		<-cancelled
+		for i, reader := range readers {
+			began := time.Now()
+			cancels[i]()
+			must(0, reader.Release())
+			if took = time.Since(began); i == 0 && took < 200*time.Millisecond {
+				t.Errorf("the first release took only %v", took)
+			}
+			<-cancelled[i]
+		}
 		must(0, <-next)
 	}
 }

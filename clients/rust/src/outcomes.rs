@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::future::{pending, Future};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::sync::{oneshot, watch};
 
 use crate::mutex::locked;
 use crate::LockError;
+
+/// While a call still wants a lock, its releases wait for cancellations only this often. Steady ones would delay each release.
+const WANTED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The requests of one stream that may still get an outcome.
 #[derive(Debug, Default)]
@@ -28,9 +32,27 @@ struct State {
     given_up_count: u64,
     /// By lock, the count at its last such claim, until that is cancelled.
     last_given_up: HashMap<String, u64>,
-    /// By lock, the newest request that waits for it on the stream.
-    newest_waiter: HashMap<String, u64>,
+    /// By lock.
+    demands: HashMap<String, Demand>,
     has_ended: bool,
+}
+
+/// A lock for which requests wait on the stream.
+#[derive(Debug, Default)]
+struct Demand {
+    newest_request_id: u64,
+    /// When a release last began to wait for cancellations.
+    awaited_at: Option<Instant>,
+}
+
+impl Demand {
+    fn begins_wait(&mut self) -> bool {
+        let is_due = self.awaited_at.is_none_or(|at| at.elapsed() >= WANTED_INTERVAL);
+        if is_due {
+            self.awaited_at = Some(Instant::now());
+        }
+        is_due
+    }
 }
 
 impl Outcomes {
@@ -66,11 +88,10 @@ impl Outcomes {
     }
 
     /// Ends when the waits for these locks that were given up until now are cancelled. `None` if they are already.
-    /// A lock that a call still wants does not count: it does not become free, and steady cancellations would delay each release.
     pub(crate) fn cancellations(&self, locks: &BTreeMap<String, u64>) -> Option<impl Future<Output = ()>> {
-        let state = locked(&self.state);
-        let unwanted = locks.keys().filter(|lock| !state.newest_waiter.contains_key(*lock));
-        let count = *unwanted.filter_map(|lock| state.last_given_up.get(lock)).max()?;
+        let State { last_given_up, demands, .. } = &mut *locked(&self.state);
+        let mut must_wait = |lock: &String| demands.get_mut(lock).is_none_or(Demand::begins_wait);
+        let count = *locks.keys().filter_map(|lock| last_given_up.get(lock).filter(|_| must_wait(lock))).max()?;
         let mut cancelled = self.cancelled_count.subscribe();
         Some(async move { drop(cancelled.wait_for(|it| *it >= count).await) })
     }
@@ -113,7 +134,10 @@ impl Outcome {
     /// Records the 202. Only such a claim is abandoned: a grant would lose its stream, and so outlive a process that ends
     /// before its `DELETE`.
     pub(crate) fn set_waiting(&mut self, claim_id: Arc<str>, locks: Vec<String>) {
-        locked(&self.outcomes.state).newest_waiter.extend(locks.iter().map(|lock| (lock.clone(), self.request_id)));
+        let mut state = locked(&self.outcomes.state);
+        for lock in &locks {
+            state.demands.entry(lock.clone()).or_default().newest_request_id = self.request_id;
+        }
         self.waiting_claim = Some((claim_id, locks));
     }
 
@@ -135,8 +159,8 @@ impl Drop for Outcome {
         let Some((claim_id, locks)) = self.waiting_claim.take() else { return };
         let mut state = locked(&self.outcomes.state);
         for lock in &locks {
-            if state.newest_waiter.get(lock) == Some(&self.request_id) {
-                state.newest_waiter.remove(lock);
+            if state.demands.get(lock).is_some_and(|it| it.newest_request_id == self.request_id) {
+                state.demands.remove(lock);
             }
         }
         if is_pending {

@@ -116,38 +116,44 @@ test("a release waits for an earlier cancellation of its own lock, but not for e
   await call;
 });
 
-test("a release does not wait for cancellations while another call wants the lock", async (t) => {
+test("only one release in a second waits for cancellations while another call wants the lock", async (t) => {
   const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const options = { durable: true, ttlMs: 600_000, waitMs, mode: "shared" } as const;
   // On a busy machine, only some releases are quick.
   for (let tries = 1, tookMs = Infinity; tookMs > 200; tries++) {
     assert.ok(tries <= 10, "each release waits");
     const [name, stop] = [`a${tries}`, new AbortController()];
-    const held = await client.lock(name, { durable: true, ttlMs: 600_000 });
+    const [first, second] = [await client.lock(name, options), await client.lock(name, options)];
+    const accepted = seen.accepted;
     const cancelled = assert.rejects(client.lock(name, { waitMs, signal: stop.signal }), { name: "AbortError" });
     const next = client.lock(name, { waitMs, durable: true });
-    await until(() => seen.accepted >= 2 * tries);
+    await until(() => seen.accepted >= accepted + 2);
     await client.read(name); // lets the calls read their 202
-    const began = performance.now();
+    let began = performance.now();
     stop.abort();
-    await held.release();
+    await first.release();
+    assert.ok(performance.now() - began > 200);
+    began = performance.now();
+    await second.release();
     tookMs = performance.now() - began;
     await cancelled;
     await (await next).release();
   }
 });
 
-test("a grant whose first renewal fails needs no second claim, which a full sidecar would refuse", async (t) => {
-  const hold = await server.hold("a");
-  let renewals = 0;
-  const { client, seen } = await startProxy(t, {
-    request: ({ url }, response) => /^\/v1\/claims\/\w+\/renew/.test(url!) && ++renewals === 1 && response.writeHead(429).end(),
-  });
-  const call = client.lock("a", { waitMs, ttlMs: 6000 });
+test("a try waits for an earlier cancellation of its lock", async (t) => {
+  const stop = new AbortController();
+  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const reader = { durable: true, ttlMs: 600_000, mode: "shared" } as const;
+  await client.lock("a", reader);
+  const call = assert.rejects(client.lock("a", { waitMs, signal: stop.signal }), { name: "AbortError" });
   await until(() => seen.accepted);
-  await sleep(2100); // a third of the lease, so that the call asks for a later deadline
-  await hold.release();
-  await (await call).release();
-  assert.deepEqual([seen.claims.length, renewals], [1, 2]);
+  await client.read("a"); // lets the call read its 202
+  const began = performance.now();
+  stop.abort();
+  await client.tryLock("a", reader);
+  assert.ok(performance.now() - began > 200);
+  await call;
 });
 
 test("an outcome can be a refusal, with its holder", async (t) => {

@@ -109,7 +109,7 @@ async fn a_release_waits_for_an_earlier_cancellation_of_its_own_lock_but_not_for
 }
 
 #[tokio::test]
-async fn a_release_does_not_wait_for_cancellations_while_another_call_wants_the_lock() {
+async fn only_one_release_in_a_second_waits_for_cancellations_while_another_call_wants_the_lock() {
     let server = Server::start();
     // On a busy machine, only some releases are quick.
     for _ in 0..10 {
@@ -122,14 +122,20 @@ async fn a_release_does_not_wait_for_cancellations_while_another_call_wants_the_
         let held = client.lock(request.clone()).await.unwrap();
         let mut cancelled = Box::pin(client.lock(endless("a")));
         until_accepted(&relay, cancelled.as_mut()).await;
-        let next = begin(relay.client(), request);
+        let next = begin(relay.client(), request.clone());
         relay.has_seen(2, ACCEPTED).await;
+        let last = begin(relay.client(), request);
+        relay.has_seen(3, ACCEPTED).await;
         client.read("a").await.unwrap(); // lets the call read its 202
         drop(cancelled);
         let began = Instant::now();
         held.release().await.unwrap();
+        assert!(began.elapsed() > Duration::from_millis(200));
+        let held = next.await.unwrap().unwrap();
+        let began = Instant::now();
+        held.release().await.unwrap();
         let took = began.elapsed();
-        next.await.unwrap().unwrap().release().await.unwrap();
+        last.await.unwrap().unwrap().release().await.unwrap();
         if took < Duration::from_millis(200) {
             return;
         }

@@ -47,8 +47,8 @@ final class Keeper {
     private final Set<String> abandoned = new HashSet<>();
     /** By lock, the last of these ids that has waited for it. */
     private final Map<Object, String> lastCancelled = new HashMap<>();
-    /** By lock, the newest claim that waits for it. */
-    private final Map<Object, KeptClaim> newestWaiter = new HashMap<>();
+    /** By lock. */
+    private final Map<Object, Demand> demands = new HashMap<>();
     /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
     private final Set<KeptClaim> users = new HashSet<>();
     /** The claims that were granted during a test; null without a {@link TestServer}. */
@@ -127,12 +127,12 @@ final class Keeper {
     synchronized void add(KeptClaim claim, boolean mayWait) {
         users.add(claim);
         if (!claim.isDurable) claims.put(claim.id, claim);
-        if (mayWait) for (var lock : claim.names) newestWaiter.put(lock, claim);
+        if (mayWait) for (var lock : claim.names) demands.computeIfAbsent(lock, it -> new Demand()).newest = claim;
     }
 
     /** Can be repeated. */
     synchronized void endWait(KeptClaim claim) {
-        for (var lock : claim.names) newestWaiter.remove(lock, claim);
+        for (var lock : claim.names) demands.computeIfPresent(lock, (it, demand) -> demand.newest == claim ? null : demand);
     }
 
     /** Ends the renewals of a claim. */
@@ -247,15 +247,13 @@ final class Keeper {
         wakeBy(roundAt + Sidecar.RETRY.toNanos()); // steady cancellations share rounds
     }
 
-    /**
-     * A release that overtook a cancellation would give its lock to a caller that has gone. A lock that a call still wants does
-     * not count: it does not become free, and steady cancellations would delay each release.
-     */
+    /** A release that overtook a cancellation would give its lock to a caller that has gone. */
     void awaitCancellations(KeptClaim released) {
         CompletableFuture<Void> round;
         synchronized (this) {
             if (lastCancelled.isEmpty()) return;
-            if (released.names.stream().noneMatch(it -> lastCancelled.containsKey(it) && !newestWaiter.containsKey(it))) return;
+            var cancelledFor = released.names.stream().filter(lastCancelled::containsKey);
+            if (cancelledFor.noneMatch(it -> !demands.containsKey(it) || demands.get(it).beginsWait())) return;
             if (awaitedRound == null) awaitedRound = new CompletableFuture<>();
             round = awaitedRound;
             wakeBy(System.nanoTime());

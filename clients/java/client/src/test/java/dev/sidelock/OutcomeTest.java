@@ -112,18 +112,21 @@ class OutcomeTest {
         }
     }
 
-    @Test void a_release_does_not_wait_for_cancellations_while_another_call_wants_the_lock() throws Exception {
+    @Test void only_one_release_in_a_second_waits_for_cancellations_while_another_call_wants_the_lock() throws Exception {
         held.release();
         change = text -> text.contains("\"abandon\"") ? null : text;
         // On a busy machine, only some releases are quick.
-        for (long tries = 1, took = Long.MAX_VALUE; took > Duration.ofMillis(200).toNanos(); tries++) {
+        for (long tries = 1, waitedMin = Duration.ofMillis(200).toNanos(), took = Long.MAX_VALUE; took > waitedMin; tries++) {
             assertTrue(tries <= 10, "each release waits");
-            var own = client.lock(durable);
+            var readers = List.of(client.lock(durable.mode("shared")), client.lock(durable.mode("shared")));
             var cancelled = beginWait(durable);
             var next = beginWait(durable);
             long began = System.nanoTime();
             cancelled.cancel(false);
-            own.release();
+            readers.get(0).release();
+            assertTrue(System.nanoTime() - began > waitedMin);
+            began = System.nanoTime();
+            readers.get(1).release();
             took = System.nanoTime() - began;
             next.get();
         }

@@ -3,6 +3,7 @@ package sidelock
 import (
 	"container/list"
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -14,6 +15,9 @@ const cancellationWaitMax = 250 * time.Millisecond
 // delay each of them.
 const wantedInterval = time.Second
 
+// lookAhead is how many of a lock's oldest waiters a release checks. Behind so many others, a cancellation has time to arrive.
+const lookAhead = 32
+
 // waiters lists the waiting calls. A release that overtook the cancellation of one would give its lock to that call.
 type waiters struct {
 	mutex     sync.Mutex
@@ -24,6 +28,7 @@ type waiters struct {
 type waiterList struct {
 	list.List           // of *waiter, oldest first
 	awaitedAt time.Time // when a release last began to wait beside a call that wants the lock
+	awaited   []*waiter // by that release
 }
 
 type waiter struct {
@@ -108,21 +113,33 @@ func (w *waiters) toAwait(locks []string) (cancelled []*waiter) {
 
 // toAwait reads the contexts, because the goroutine of a cancelled call may not have run yet.
 func (l *waiterList) toAwait() (cancelled []*waiter) {
-	if l.Front().Value.(*waiter).ctx.Err() == nil {
+	since := time.Since(l.awaitedAt)
+	if since >= wantedInterval && !l.beginsWithCancelled() {
 		return nil
 	}
-	hasWaited := time.Since(l.awaitedAt) < wantedInterval
 	for place := l.Back(); place != nil; place = place.Prev() {
 		if it := place.Value.(*waiter); it.ctx.Err() != nil {
 			cancelled = append(cancelled, it)
-		} else if hasWaited {
+		} else if since < cancellationWaitMax {
+			l.awaited = slices.DeleteFunc(l.awaited, func(it *waiter) bool { return it.places == nil })
+			return l.awaited // a release beside the one that waits
+		} else if since < wantedInterval {
 			return nil
 		}
 	}
 	if len(cancelled) < l.Len() {
-		l.awaitedAt = time.Now()
+		l.awaitedAt, l.awaited = time.Now(), cancelled
 	}
 	return cancelled
+}
+
+func (l *waiterList) beginsWithCancelled() bool {
+	for place, left := l.Front(), lookAhead; place != nil && left > 0; place, left = place.Next(), left-1 {
+		if place.Value.(*waiter).ctx.Err() != nil {
+			return true
+		}
+	}
+	return false
 }
 
 func awaitRemoval(cancelled []*waiter) {

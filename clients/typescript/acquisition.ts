@@ -67,11 +67,12 @@ export class Acquisition {
 
   async #run(): Promise<Claim> {
     const { idle, cancellations } = this.#keeper.renewer;
-    const endWait = this.#waitMs > 0 ? cancellations.beginWait(lockNames(this.#fields), this.#signal) : undefined;
+    const locks = lockNames(this.#fields);
+    const endWait = this.#waitMs > 0 ? cancellations.beginWait(locks, this.#signal) : undefined;
     idle.pin(this);
     try {
-      const cancelled = endWait ? undefined : this.#keeper.renewer.whenCancelled(lockNames(this.#fields));
-      if (cancelled) await cancelled;
+      const pause = endWait ? cancellations.whenResumed(locks) : this.#keeper.renewer.whenCancelled(locks);
+      if (pause) await pause;
       const claim = await this.#repeatAttempts();
       if (!claim.durable && !claim.lost) idle.pin(claim);
       return claim;

@@ -27,6 +27,8 @@ export class Cancellations {
   readonly #last = new Map<string, Cancellation>();
   /** By lock. */
   readonly #demands = new Map<string, Demand>();
+  /** By lock, the last pause of a release or a try, until it is over. */
+  readonly #pauses = new Map<string, Promise<void>>();
 
   /** Returns the function that ends the wait. */
   beginWait(locks: string[], signal: AbortSignal | undefined): () => void {
@@ -44,21 +46,21 @@ export class Cancellations {
     for (const lock of locks) this.#last.set(lock, cancellation);
   }
 
-  /** Undefined if no cancellation for these locks is on its way. */
-  whenSettled(locks: Iterable<string>): Promise<void> | undefined {
-    if (!this.#last.size) return undefined;
-    const awaited = [...locks].flatMap((lock) => this.#toAwait(lock) ?? []);
-    if (!awaited.length) return undefined;
-    return new Promise((resolve) => {
-      const timer = setTimeout(resolve, WAIT_MAX_MS);
-      let left = awaited.length;
-      const wake = () => {
-        if (--left > 0) return;
-        clearTimeout(timer);
-        resolve();
-      };
-      for (const { releases } of awaited) releases.push(wake);
+  /** Pauses the requests for these locks until their cancellations have arrived. Returns whether a pause has begun. */
+  pause(locks: string[]): boolean {
+    const awaited = this.#last.size ? locks.flatMap((lock) => this.#toAwait(lock) ?? []) : [];
+    if (!awaited.length) return false;
+    const pause = whenSettled(awaited).then(() => {
+      for (const lock of locks) if (this.#pauses.get(lock) === pause) this.#pauses.delete(lock);
     });
+    for (const lock of locks) this.#pauses.set(lock, pause);
+    return true;
+  }
+
+  /** Undefined without a pause. Each claim and release waits for this, so that none overtakes an earlier one. */
+  whenResumed(locks: string[]): Promise<unknown> | undefined {
+    const pauses = this.#pauses.size ? locks.flatMap((lock) => this.#pauses.get(lock) ?? []) : [];
+    return pauses.length ? Promise.all(pauses) : undefined;
   }
 
   settle(claimIds: Iterable<string>): void {
@@ -82,4 +84,17 @@ export class Cancellations {
     demand.awaitedAt = monotonic();
     return last;
   }
+}
+
+function whenSettled(awaited: Cancellation[]): Promise<void> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, WAIT_MAX_MS);
+    let left = awaited.length;
+    const wake = () => {
+      if (--left > 0) return;
+      clearTimeout(timer);
+      resolve();
+    };
+    for (const { releases } of awaited) releases.push(wake);
+  });
 }

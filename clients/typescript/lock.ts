@@ -270,7 +270,7 @@ export class Lock {
     const headers = claim.asyncRelease ? { prefer: "respond-async" } : undefined;
     claim.released = true;
     this.#keeper.forget(claim);
-    const cancellations = claim.lost ? undefined : renewer.whenCancelled(claim.tokens.keys());
+    const cancellations = claim.lost ? undefined : renewer.whenCancelled([...claim.tokens.keys()]);
     if (cancellations) await cancellations;
     try {
       // The sidecar may not know of the loss, and would count a release.

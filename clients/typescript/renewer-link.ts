@@ -81,12 +81,12 @@ export class RenewerLink implements ThreadUser {
   }
 
   /** For a release or a try, which must not overtake the cancelled waits for its locks. Undefined if it need not wait. */
-  whenCancelled(locks: Iterable<string>): Promise<void> | undefined {
-    const settled = this.cancellations.whenSettled(locks);
-    if (!settled) return undefined;
-    this.#sendCancellations();
-    this.send({ kind: "hurry" });
-    return settled;
+  whenCancelled(locks: string[]): Promise<unknown> | undefined {
+    if (this.cancellations.pause(locks)) {
+      this.#sendCancellations();
+      this.send({ kind: "hurry" });
+    }
+    return this.cancellations.whenResumed(locks);
   }
 
   #sendCancellations(): void {

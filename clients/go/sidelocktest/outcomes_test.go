@@ -215,6 +215,36 @@ func TestOnlyOneReleaseInASecondWaitsForCancellationsWhileAnotherCallWantsTheLoc
 	}
 }
 
+func TestConcurrentReleasesWaitForACancellationBehindAnotherWaiter(t *testing.T) {
+	server := sidelocktest.Start(t)
+	proxy, accepted := reportingAccepts(t, server, func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.Method == "POST" || r.URL.Query().Has("unused") {
+			time.Sleep(400 * time.Millisecond)
+		}
+		return false
+	})
+	client := sidelock.New(proxy.URL)
+	request := sidelock.Request{Lock: "a", Mode: "semaphore", Limit: 2, Wait: hour, TTL: hour, Durable: true}
+	holders := []*sidelock.Lock{must(client.Lock(background, request)), must(client.Lock(background, request))}
+	first := lockAndRelease(background, client, request)
+	<-accepted
+	ctx, cancel := context.WithCancel(background)
+	cancelled := lockAndRelease(ctx, client, request)
+	<-accepted
+	began, released := time.Now(), make(chan error)
+	cancel()
+	for _, holder := range holders {
+		go func() { released <- holder.Release() }()
+	}
+	must(0, <-released)
+	if took := time.Since(began); took < 200*time.Millisecond {
+		t.Errorf("a release took only %v", took)
+	}
+	must(0, <-released)
+	must(0, <-first)
+	<-cancelled
+}
+
 func TestAWaitKeepsItsClaimAndItsPlaceWhenTheStreamBreaks(t *testing.T) {
 	server, logged := sidelocktest.Start(t), captureLog(t)
 	holder := server.Hold(t, sidelock.Request{Lock: "a"})

@@ -11,6 +11,8 @@ use tokio::sync::{oneshot, watch};
 use crate::mutex::locked;
 use crate::LockError;
 
+/// How long a release waits for cancellations. A sidecar answers much sooner, unless it hangs or has no quorum.
+pub(crate) const CANCELLATIONS_WAIT_MAX: Duration = Duration::from_millis(250);
 /// While a call still wants a lock, its releases wait for cancellations only this often. Steady ones would delay each release.
 const WANTED_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,17 +43,16 @@ struct State {
 #[derive(Debug, Default)]
 struct Demand {
     newest_request_id: u64,
-    /// When a release last began to wait for cancellations.
-    awaited_at: Option<Instant>,
+    /// When a release last began to wait for cancellations, and for which `given_up_count`.
+    awaited: Option<(Instant, u64)>,
 }
 
 impl Demand {
-    fn begins_wait(&mut self) -> bool {
-        let is_due = self.awaited_at.is_none_or(|at| at.elapsed() >= WANTED_INTERVAL);
-        if is_due {
-            self.awaited_at = Some(Instant::now());
-        }
-        is_due
+    /// A release beside the one that waits gets the same count.
+    fn count_to_await(&mut self, last_given_up: u64) -> Option<u64> {
+        let recent = self.awaited.filter(|(at, _)| at.elapsed() < WANTED_INTERVAL);
+        let (at, count) = *self.awaited.insert(recent.unwrap_or_else(|| (Instant::now(), last_given_up)));
+        (at.elapsed() < CANCELLATIONS_WAIT_MAX).then_some(count)
     }
 }
 
@@ -90,8 +91,11 @@ impl Outcomes {
     /// Ends when the waits for these locks that were given up until now are cancelled. `None` if they are already.
     pub(crate) fn cancellations(&self, locks: &BTreeMap<String, u64>) -> Option<impl Future<Output = ()>> {
         let State { last_given_up, demands, .. } = &mut *locked(&self.state);
-        let mut must_wait = |lock: &String| demands.get_mut(lock).is_none_or(Demand::begins_wait);
-        let count = *locks.keys().filter_map(|lock| last_given_up.get(lock).filter(|_| must_wait(lock))).max()?;
+        let count_to_await = |lock: &String| {
+            let last = *last_given_up.get(lock)?;
+            demands.get_mut(lock).map_or(Some(last), |it| it.count_to_await(last))
+        };
+        let count = locks.keys().filter_map(count_to_await).max()?;
         let mut cancelled = self.cancelled_count.subscribe();
         Some(async move { drop(cancelled.wait_for(|it| *it >= count).await) })
     }

@@ -20,6 +20,7 @@ use crate::hold::Hold;
 use crate::http::segment;
 use crate::keeper_thread::KeeperThread;
 use crate::mutex::locked;
+use crate::outcomes::CANCELLATIONS_WAIT_MAX;
 use crate::pool::Pool;
 use crate::real_time::{response_timeout, sleep, timeout};
 use crate::retired::RetiredStream;
@@ -39,8 +40,6 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const CLEANUP_MAX: Duration = Duration::from_secs(60);
 /// So many cancelled claims are deleted at once. Each needs a connection, and an app can cancel thousands.
 const CLEANUPS_MAX: usize = 16;
-/// How long a release waits for cancellations. A sidecar answers much sooner, unless it hangs or has no quorum.
-const CANCELLATIONS_WAIT_MAX: Duration = Duration::from_millis(250);
 /// How long the release of a lost lock waits for the sidecar, which has often caused the loss.
 const LOST_RELEASE_MAX: Duration = Duration::from_millis(500);
 /// The sidecar's limit.

@@ -141,7 +141,7 @@ test("only one release in a second waits for cancellations while another call wa
   }
 });
 
-test("a try waits for an earlier cancellation of its lock", async (t) => {
+test("a try waits for an earlier cancellation of its lock, and later calls do not overtake it", async (t) => {
   const stop = new AbortController();
   const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
   const reader = { durable: true, ttlMs: 600_000, mode: "shared" } as const;
@@ -151,8 +151,10 @@ test("a try waits for an earlier cancellation of its lock", async (t) => {
   await client.read("a"); // lets the call read its 202
   const began = performance.now();
   stop.abort();
-  await client.tryLock("a", reader);
+  const calls = [client.tryLock("a", reader), client.lock("a", { ...reader, waitMs })];
+  await Promise.race(calls);
   assert.ok(performance.now() - began > 200);
+  await Promise.all(calls);
   await call;
 });
 

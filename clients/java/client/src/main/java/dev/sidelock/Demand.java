@@ -1,6 +1,8 @@
 package dev.sidelock;
 
 import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Supplier;
 
 /** A lock that a call still wants. Steady cancellations must not delay each of its releases. The keeper's monitor guards it. */
 final class Demand {
@@ -8,13 +10,17 @@ final class Demand {
 
     /** The newest claim that waits for the lock. */
     KeptClaim newest;
-    private long nextWaitAt = System.nanoTime();
+    /** The last round for which a release has waited; null before the first. */
+    private CompletableFuture<Void> round;
+    private long awaitedAt;
 
-    /** Whether a release is to wait for cancellations now. */
-    boolean beginsWait() {
+    /** A release beside the one that waits gets the same round. */
+    CompletableFuture<Void> roundToAwait(Supplier<CompletableFuture<Void>> nextRound) {
         long now = System.nanoTime();
-        if (now - nextWaitAt < 0) return false;
-        nextWaitAt = now + WAIT_INTERVAL.toNanos();
-        return true;
+        if (round == null || now - awaitedAt >= WAIT_INTERVAL.toNanos()) {
+            round = nextRound.get();
+            awaitedAt = now;
+        }
+        return now - awaitedAt < Keeper.CANCELLATIONS_WAIT_MAX.toNanos() ? round : CompletableFuture.completedFuture(null);
     }
 }

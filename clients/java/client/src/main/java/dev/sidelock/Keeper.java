@@ -27,7 +27,7 @@ final class Keeper {
     /** How long a release is repeated that nobody waits for. */
     private static final Duration CLEANUP_MAX = Duration.ofMinutes(1);
     /** How long a release waits for cancellations. A sidecar answers much sooner, unless it hangs or has no quorum. */
-    private static final Duration CANCELLATIONS_WAIT_MAX = Duration.ofMillis(250);
+    static final Duration CANCELLATIONS_WAIT_MAX = Duration.ofMillis(250);
     private static final Duration CLOSE_WAIT_MAX = Duration.ofSeconds(1);
     private static final Duration RETIRED_CHECK_EVERY = Duration.ofSeconds(1);
     /** Many programs make a client for each lock. */
@@ -249,16 +249,22 @@ final class Keeper {
 
     /** A release that overtook a cancellation would give its lock to a caller that has gone. */
     void awaitCancellations(KeptClaim released) {
-        CompletableFuture<Void> round;
+        CompletableFuture<?>[] rounds;
         synchronized (this) {
             if (lastCancelled.isEmpty()) return;
-            var cancelledFor = released.names.stream().filter(lastCancelled::containsKey);
-            if (cancelledFor.noneMatch(it -> !demands.containsKey(it) || demands.get(it).beginsWait())) return;
-            if (awaitedRound == null) awaitedRound = new CompletableFuture<>();
-            round = awaitedRound;
-            wakeBy(System.nanoTime());
+            rounds = released.names.stream().filter(lastCancelled::containsKey).map(demands::get)
+                    .map(demand -> demand == null ? hurryRound() : demand.roundToAwait(this::hurryRound))
+                    .toArray(CompletableFuture<?>[]::new);
         }
-        Threads.await(round, CANCELLATIONS_WAIT_MAX);
+        Threads.await(CompletableFuture.allOf(rounds), CANCELLATIONS_WAIT_MAX);
+    }
+
+    /** Completes at the end of the next round, which begins as soon as it can. */
+    private synchronized CompletableFuture<Void> hurryRound() {
+        if (awaitedRound == null) awaitedRound = new CompletableFuture<>();
+        var round = awaitedRound;
+        wakeBy(System.nanoTime());
+        return round;
     }
 
     /** Plans a round, unless one comes earlier. */

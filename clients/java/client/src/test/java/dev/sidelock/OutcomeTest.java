@@ -132,6 +132,20 @@ class OutcomeTest {
         }
     }
 
+    @Test void concurrent_releases_wait_for_a_cancellation_while_another_call_wants_the_lock() throws Exception {
+        held.release();
+        change = text -> text.contains("\"abandon\"") ? null : text;
+        var readers = List.of(client.lock(durable.mode("shared")), client.lock(durable.mode("shared")));
+        var cancelled = beginWait(durable);
+        var next = beginWait(durable);
+        long began = System.nanoTime();
+        cancelled.cancel(false);
+        var releases = readers.stream().map(it -> CompletableFuture.runAsync(it::release, work -> new Thread(work).start()));
+        CompletableFuture.anyOf(releases.toArray(CompletableFuture<?>[]::new)).get();
+        assertTrue(System.nanoTime() - began > Duration.ofMillis(200).toNanos());
+        next.get();
+    }
+
     @Test void a_grant_that_crosses_a_cancellation_is_released() throws Exception {
         var waiter = beginWait(durable);
         change = text -> text.contains(OUTCOME) ? null : text;

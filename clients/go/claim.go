@@ -188,7 +188,7 @@ func (c *claim) release(isLost bool) (err error) {
 		defer limit.stop()
 		err = c.keeper.pool.delete(ctx, limit, path, c.lossHeader())
 	} else {
-		if c.stream != nil && c.stream.sendsOutcomes {
+		if c.lockNames == nil || c.stream != nil && c.stream.sendsOutcomes {
 			c.keeper.awaitCancellations(c.lockNames)
 		}
 		err = c.keeper.pool.release(path, c.asyncRelease)

@@ -151,6 +151,7 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 func (c *Client) Release(claimID string) error {
 	keeper := c.keeper()
 	awaitWork(keeper.stopClaim(claimID)...)
+	keeper.awaitCancellations(nil)
 	return keeper.pool.release(claimPath(claimID), false)
 }
 

@@ -103,6 +103,11 @@ func (w *waiters) remove(it *waiter) {
 func (w *waiters) toAwait(locks []string) (cancelled []*waiter) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
+	if locks == nil {
+		for _, queue := range w.byLock {
+			cancelled = append(cancelled, queue.toAwait()...)
+		}
+	}
 	for _, name := range locks {
 		if queue := w.byLock[name]; queue != nil {
 			cancelled = append(cancelled, queue.toAwait()...)

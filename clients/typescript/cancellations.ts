@@ -46,6 +46,11 @@ export class Cancellations {
     for (const lock of locks) this.#last.set(lock, cancellation);
   }
 
+  /** The locks that have a cancellation on its way. */
+  locks(): string[] {
+    return [...this.#last.keys()];
+  }
+
   /** Pauses the requests for these locks until their cancellations have arrived. Returns whether a pause has begun. */
   pause(locks: string[]): boolean {
     const awaited = this.#last.size ? locks.flatMap((lock) => this.#toAwait(lock) ?? []) : [];
@@ -57,7 +62,7 @@ export class Cancellations {
     return true;
   }
 
-  /** Undefined without a pause. Each claim and release waits for this, so that none overtakes an earlier one. */
+  /** Undefined without a pause. Each claim and release waits for this, so that none overtakes an earlier one for the same locks. */
   whenResumed(locks: string[]): Promise<unknown> | undefined {
     const pauses = this.#pauses.size ? locks.flatMap((lock) => this.#pauses.get(lock) ?? []) : [];
     return pauses.length ? Promise.all(pauses) : undefined;

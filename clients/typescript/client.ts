@@ -111,7 +111,12 @@ export class Client {
    * 5 seconds. A call from outside the work waits for that.
    */
   async release(claimId: string): Promise<void> {
-    await (Lock.ofBlock(claimId)?.giveUp("released") ?? this.#keeper.sidecar.release(claimPath(claimId)));
+    const inBlock = Lock.ofBlock(claimId);
+    if (inBlock) return inBlock.giveUp("released");
+    const { renewer, sidecar } = this.#keeper;
+    const cancellations = renewer.whenCancelled(renewer.cancellations.locks()); // the id does not name its locks
+    if (cancellations) await cancellations;
+    await sidecar.release(claimPath(claimId));
   }
 
   /** Who holds the lock now, and how many wait. The read is linearizable. */

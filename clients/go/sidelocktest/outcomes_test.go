@@ -177,6 +177,34 @@ func TestAReleaseDoesNotOvertakeACancellation(t *testing.T) {
 	})
 }
 
+func TestAReleaseThatKnowsOnlyAClaimIDWaitsForCancellations(t *testing.T) {
+	server := sidelocktest.Start(t)
+	proxy, accepted := reportingAccepts(t, server, func(_ http.ResponseWriter, r *http.Request) bool {
+		if strings.HasPrefix(r.URL.Path, "/v1/clients/") && r.Method == "POST" || r.URL.Query().Has("unused") {
+			time.Sleep(400 * time.Millisecond)
+		}
+		return false
+	})
+	client := sidelock.New(proxy.URL)
+	for way, release := range map[string]func(*sidelock.Lock) error{
+		"by id":      func(lock *sidelock.Lock) error { return client.Release(lock.ClaimID) },
+		"taken over": (*sidelock.Lock).Release,
+	} {
+		request := sidelock.Request{Lock: way, Wait: hour, TTL: hour, Durable: true}
+		holder := must(client.Renew(background, must(client.Lock(background, request)).ClaimID, 0))
+		ctx, cancel := context.WithCancel(background)
+		cancelled := lockAndRelease(ctx, client, request)
+		<-accepted
+		began := time.Now()
+		cancel()
+		must(0, release(holder))
+		if took := time.Since(began); took < 200*time.Millisecond {
+			t.Errorf("%s: the release took only %v", way, took)
+		}
+		<-cancelled
+	}
+}
+
 func TestOnlyOneReleaseInASecondWaitsForCancellationsWhileAnotherCallWantsTheLock(t *testing.T) {
 	server := sidelocktest.Start(t)
 	proxy, accepted := reportingAccepts(t, server, func(_ http.ResponseWriter, r *http.Request) bool {

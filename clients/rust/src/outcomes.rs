@@ -89,13 +89,17 @@ impl Outcomes {
     }
 
     /// Ends when the waits for these locks that were given up until now are cancelled. `None` if they are already.
-    pub(crate) fn cancellations(&self, locks: &BTreeMap<String, u64>) -> Option<impl Future<Output = ()>> {
+    /// Without `locks`, all locks count.
+    pub(crate) fn cancellations(&self, locks: Option<&BTreeMap<String, u64>>) -> Option<impl Future<Output = ()>> {
         let State { last_given_up, demands, .. } = &mut *locked(&self.state);
         let count_to_await = |lock: &String| {
             let last = *last_given_up.get(lock)?;
             demands.get_mut(lock).map_or(Some(last), |it| it.count_to_await(last))
         };
-        let count = locks.keys().filter_map(count_to_await).max()?;
+        let count = match locks {
+            Some(locks) => locks.keys().filter_map(count_to_await).max()?,
+            None => last_given_up.keys().filter_map(count_to_await).max()?,
+        };
         let mut cancelled = self.cancelled_count.subscribe();
         Some(async move { drop(cancelled.wait_for(|it| *it >= count).await) })
     }

@@ -3,7 +3,7 @@
 //! The keeper, the streams and cancellations run on a thread of their own. Claims and releases run in the app's tasks, so a
 //! free lock involves no other thread.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -273,17 +273,22 @@ impl Session {
             None if is_async => ("Prefer: respond-async\r\n", ANSWER_MAX),
             None => ("", ANSWER_MAX),
         };
-        // A release that overtook a cancellation would give its lock to a caller that has gone.
-        let outcomes = locked(&self.state).stream.as_ref().and_then(|it| it.outcomes.clone());
-        let cancellations = outcomes.and_then(|it| it.cancellations(hold.tokens_at_grant()?));
-        if let Some(cancellations) = cancellations.filter(|_| loss.is_none()) {
-            timeout(CANCELLATIONS_WAIT_MAX, cancellations).await.ok();
+        if let Some(locks) = hold.tokens_at_grant().filter(|_| loss.is_none()) {
+            self.await_cancellations(Some(locks)).await;
         }
         let answer = self.delete(&self.pool, &hold.claim_id(), false, headers, patience).await;
         if is_gone(&answer) {
             hold.set_released();
         }
         loss.map_or(answer, Err)
+    }
+
+    /// A release that overtook a cancellation would give its lock to a caller that has gone.
+    async fn await_cancellations(&self, locks: Option<&BTreeMap<String, u64>>) {
+        let outcomes = locked(&self.state).stream.as_ref().and_then(|it| it.outcomes.clone());
+        if let Some(cancellations) = outcomes.as_ref().and_then(|it| it.cancellations(locks)) {
+            timeout(CANCELLATIONS_WAIT_MAX, cancellations).await.ok();
+        }
     }
 
     /// Deletes a claim that waits. If that fails, its acquisition tries on when it is dropped.
@@ -351,6 +356,7 @@ impl Session {
 
     /// Releases any claim, without the stream: if a `Lock` of this process has the claim, it must learn of the loss.
     pub(crate) async fn release_by_id(&self, claim_id: &str) -> Result<(), LockError> {
+        self.await_cancellations(None).await;
         let (target, began) = (format!("DELETE /v1/claims/{}", segment(claim_id)), Instant::now());
         loop {
             match self.pool.release(target.clone(), "").await {

@@ -116,6 +116,20 @@ test("a release waits for an earlier cancellation of its own lock, but not for e
   await call;
 });
 
+test("a release by id waits for earlier cancellations", async (t) => {
+  const stop = new AbortController();
+  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const held = await client.lock("a", { durable: true, ttlMs: 600_000 });
+  const call = assert.rejects(client.lock("a", { waitMs, signal: stop.signal }), { name: "AbortError" });
+  await until(() => seen.accepted);
+  await client.read("a"); // lets the call read its 202
+  const began = performance.now();
+  stop.abort();
+  await client.release(held.claimId);
+  assert.ok(performance.now() - began > 200);
+  await call;
+});
+
 test("only one release in a second waits for cancellations while another call wants the lock", async (t) => {
   const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
   const options = { durable: true, ttlMs: 600_000, waitMs, mode: "shared" } as const;

@@ -109,6 +109,21 @@ async fn a_release_waits_for_an_earlier_cancellation_of_its_own_lock_but_not_for
 }
 
 #[tokio::test]
+async fn a_release_by_id_waits_for_earlier_cancellations() {
+    let server = Server::start();
+    let url = server.url.clone();
+    let relay = Relay::start(move |request| match request.starts_with("POST /v1/clients/") {
+        true => Route::Unanswered(url.clone()),
+        false => Route::To(url.clone()),
+    });
+    let held = relay.client().lock(endless("a").durable()).await.unwrap();
+    until_accepted(&relay, pin!(relay.client().lock(endless("a")))).await;
+    let began = Instant::now();
+    relay.client().release(held.claim_id()).await.unwrap();
+    assert!(began.elapsed() > Duration::from_millis(200));
+}
+
+#[tokio::test]
 async fn only_one_release_in_a_second_waits_for_cancellations_while_another_call_wants_the_lock() {
     let server = Server::start();
     // On a busy machine, only some releases are quick.

@@ -247,12 +247,15 @@ final class Keeper {
         wakeBy(roundAt + Sidecar.RETRY.toNanos()); // steady cancellations share rounds
     }
 
-    /** A release that overtook a cancellation would give its lock to a caller that has gone. */
-    void awaitCancellations(KeptClaim released) {
+    /**
+     * A release that overtook a cancellation would give its lock to a caller that has gone. A release that knows only a claim id
+     * passes no names, which stands for all locks.
+     */
+    void awaitCancellations(List<?> names) {
         CompletableFuture<?>[] rounds;
         synchronized (this) {
             if (lastCancelled.isEmpty()) return;
-            rounds = released.names.stream().filter(lastCancelled::containsKey).map(demands::get)
+            rounds = (names.isEmpty() ? lastCancelled.keySet().stream() : names.stream()).filter(lastCancelled::containsKey).map(demands::get)
                     .map(demand -> demand == null ? hurryRound() : demand.roundToAwait(this::hurryRound))
                     .toArray(CompletableFuture<?>[]::new);
         }

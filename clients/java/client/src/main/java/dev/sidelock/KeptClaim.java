@@ -207,7 +207,7 @@ final class KeptClaim {
         }
         // The sidecar may not know of the loss, and would count a release.
         var headers = wasLost && !isUnused ? "Prefer: lost\r\n" : isAsyncRelease ? "Prefer: respond-async\r\n" : "";
-        if (!wasLost) keeper.awaitCancellations(this);
+        if (!wasLost) keeper.awaitCancellations(names);
         try {
             keeper.sidecar.release(path, headers, wasLost ? LOST_RELEASE_MAX : Sidecar.ANSWER_MAX);
             hasEnded = true;

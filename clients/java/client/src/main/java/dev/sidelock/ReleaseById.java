@@ -40,6 +40,7 @@ final class ReleaseById {
     private static void releaseAfter(List<CompletableFuture<Void>> blocks, Set<Lock> locks, Keeper keeper, String id) {
         if (!Threads.await(CompletableFuture.allOf(blocks.toArray(CompletableFuture<?>[]::new)), Lock.BLOCK_WAIT_MAX))
             locks.stream().filter(Lock::isInBlock).forEach(lock -> lock.warnOfWork(Lock.BLOCK_WAIT_MAX));
+        keeper.awaitCancellations(List.of());
         keeper.sidecar.release(Sidecar.claimPath(id), "", Sidecar.ANSWER_MAX);
     }
 }

@@ -2,12 +2,12 @@ package dev.sidelock;
 
 import java.time.Duration;
 import java.util.Arrays;
-import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** A claim on one lock, or on several: all or nothing. A request never changes: each method returns a new one. */
 public final class Request {
@@ -103,7 +103,7 @@ public final class Request {
     long waitMs() { return number("wait_ms", Boolean.TRUE.equals(body.get("queue")) ? WAIT_MS_MAX : 0); }
 
     List<?> names() {
-        if (!(body.get("locks") instanceof List<?> locks)) return Collections.singletonList(body.get("lock"));
+        if (!(body.get("locks") instanceof List<?> locks)) return Stream.ofNullable(body.get("lock")).toList();
         return locks.stream().map(lock -> lock instanceof Map<?, ?> fields ? fields.get("name") : lock).toList();
     }
 

@@ -112,6 +112,26 @@ class OutcomeTest {
         }
     }
 
+    @Test void a_release_by_id_waits_for_earlier_cancellations() throws Exception {
+        held.release();
+        var own = client.lock(durable);
+        assertWaitsForCancellation(() -> client.release(own.claimId()));
+    }
+
+    @Test void the_release_of_a_lock_that_was_taken_over_waits_for_earlier_cancellations() throws Exception {
+        held.release();
+        assertWaitsForCancellation(client.renew(client.lock(durable).claimId(), null)::release);
+    }
+
+    private void assertWaitsForCancellation(Runnable release) throws Exception {
+        var waiter = beginWait(durable);
+        change = text -> text.contains("\"abandon\"") ? null : text;
+        long began = System.nanoTime();
+        waiter.cancel(false);
+        release.run();
+        assertTrue(System.nanoTime() - began > Duration.ofMillis(200).toNanos());
+    }
+
     @Test void only_one_release_in_a_second_waits_for_cancellations_while_another_call_wants_the_lock() throws Exception {
         held.release();
         change = text -> text.contains("\"abandon\"") ? null : text;

@@ -55,7 +55,7 @@ impl CertificateAuthority {
     /// # Errors
     /// If the name is not valid in a certificate.
     pub fn new(name: &str, days: u16) -> Result<Self, rcgen::Error> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let mut params = certificate_params(name, lifetime_of(days))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = AUTHORITY_KEY_USAGES.to_vec();
@@ -146,7 +146,7 @@ impl CertificateAuthority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = TLS_USAGES.to_vec();
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         Ok(IssuedCertificate {
             pem: certificate.pem(),
@@ -287,6 +287,12 @@ fn rsa_to_pkcs8(key: &[u8]) -> Result<Vec<u8>, String> {
     element(SEQUENCE, &[HEAD, &element(OCTET_STRING, key)?].concat())
 }
 
+/// Names the curve, because rcgen's default is P-384. With that, handshakes cost several times the CPU, and 10,000 sidecars that
+/// reconnect at once miss their safe deadlines.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 pub fn lifetime_of(days: u16) -> std::time::Duration {
     Duration::days(days.into()).unsigned_abs()
 }
@@ -305,4 +311,23 @@ fn certificate_params(
     params.not_before = now - CLOCK_SKEW_MAX;
     params.not_after = now + lifetime;
     Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_keys_use_p256() {
+        let authority = CertificateAuthority::new("authority", 1).unwrap();
+        let subject = Subject {
+            common_name: "node".to_owned(),
+            ..Subject::default()
+        };
+        let issued = authority.issue(&subject).unwrap();
+        for pem in [authority.key_pem(), issued.key_pem] {
+            let key = KeyPair::from_pem(&pem).unwrap();
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
+    }
 }

@@ -9,7 +9,7 @@
 # configuration. Needs BuildKit (Docker 20.10 or newer), which builds only the necessary stages.
 
 # In this image, Sidelock is compiled. Needs Rust from rustup, binutils and apt.
-ARG BUILD_IMAGE=docker.io/library/rust:1.95.0-slim-bookworm
+ARG BUILD_IMAGE=docker.io/library/rust:1.100.1-slim-bookworm
 # From this image come the shared libraries. Must have the same release of Debian.
 ARG BASE_IMAGE=docker.io/library/debian:12.12-slim
 # `compiled` or `prebuilt`.

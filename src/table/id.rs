@@ -82,11 +82,15 @@ macro_rules! text_id {
 
 text_id!(
     /// The name of a lock: 1 to 512 bytes of UTF-8 without control characters.
-    LockName, LOCK_NAME_BYTES_MAX, |c| !c.is_control()
+    LockName,
+    LOCK_NAME_BYTES_MAX,
+    |c| !c.is_control()
 );
 text_id!(
     /// The app's id of a claim: `[A-Za-z0-9._~-]{1,128}`, unique within a sidecar and new for each attempt.
-    ClaimId, CLAIM_ID_BYTES_MAX, is_id_character
+    ClaimId,
+    CLAIM_ID_BYTES_MAX,
+    is_id_character
 );
 
 /// A lookup, because the processor mispredicts every other range check on random hexadecimal digits.

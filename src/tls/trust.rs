@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
@@ -34,7 +35,7 @@ impl TrustedAuthority {
         let roots = Arc::new(pem::root_store(std::slice::from_ref(certificate)).ok()?);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, pem::crypto_provider());
         let id = AuthorityId {
-            fingerprint: format!("{:x}", Sha256::digest(certificate)),
+            fingerprint: HEXLOWER.encode(&Sha256::digest(certificate)),
             name: common_name(certificate).unwrap_or_default(),
         };
         Some(Self {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 
 /// How long a client waits for a lock if the request has no limit.
 pub const WAIT: Duration = Duration::from_secs(10);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 
 use super::client::{Failure, WAIT, WaitLimit};

@@ -1,6 +1,6 @@
 //! How jobs that arrive at several pods are spread over locks.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// A multiple of each number of pods.

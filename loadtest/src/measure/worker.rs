@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock::platform::clock::{BootClock, Clock, Instant};
 
 use super::outcome::{Grant, Hold, Outcome};

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rustix::process::{Pid, Signal, kill_process};
 use sidelock::platform::clock::{BootClock, Clock};
 

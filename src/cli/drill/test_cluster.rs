@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::core::backup::restore::RestoreOptions;
 use crate::core::node::{Config, CoreNode, StartError};

@@ -6,6 +6,7 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use openraft::EntryPayload;
 use sha2::{Digest, Sha256};
 
@@ -286,7 +287,7 @@ pub fn checksum(path: &Path) -> Result<String, BackupError> {
         }
     };
     let hash = hash().map_err(|error| BackupError::io(&path.display().to_string(), error))?;
-    Ok(hash.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(HEXLOWER.encode(&hash))
 }
 
 /// The end of a backup shows that it is complete.

@@ -137,7 +137,7 @@ fn adopt_if_later(known: &mut VoterReport, other: VoterReport) {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::SliceRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::auth::access::{AccessControl, TokenKeys};
@@ -166,7 +167,7 @@ fn digest(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let mut hashes: Vec<_> = items.into_iter().map(Sha256::digest).collect();
     hashes.sort();
     hashes.dedup();
-    let hex = format!("{:x}", Sha256::digest(hashes.concat()));
+    let hex = HEXLOWER.encode(&Sha256::digest(hashes.concat()));
     format!("digest {}", &hex[..16])
 }
 

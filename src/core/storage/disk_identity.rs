@@ -4,8 +4,8 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 use super::error::StorageError;
 use super::keys;
@@ -138,6 +138,8 @@ fn is_empty_disk(engine: &dyn Engine) -> io::Result<bool> {
 /// Random bytes of the kernel: two disks with the same id would pass for one node.
 fn random_disk_id() -> io::Result<DiskId> {
     let mut bytes = [0; 16];
-    OsRng.try_fill_bytes(&mut bytes).map_err(io::Error::other)?;
+    SysRng
+        .try_fill_bytes(&mut bytes)
+        .map_err(io::Error::other)?;
     Ok(DiskId(u128::from_be_bytes(bytes)))
 }

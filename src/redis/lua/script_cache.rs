@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use sha1::{Digest, Sha1};
 
 /// Bytes of all scripts. The oldest is forgotten first; then its client sends it again.
@@ -62,7 +63,7 @@ impl ScriptCache {
 }
 
 pub fn sha1_hex(text: &[u8]) -> String {
-    format!("{:x}", Sha1::digest(text))
+    HEXLOWER.encode(&Sha1::digest(text))
 }
 
 #[cfg(test)]

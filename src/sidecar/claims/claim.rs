@@ -177,7 +177,7 @@ pub enum NextTimeout {
 #[derive(Debug, Default)]
 pub struct ClaimEventLog {
     revision: u64,
-    kinds: SmallVec<[ClaimEventKind; EVENTS_MAX]>,
+    kinds: SmallVec<ClaimEventKind, EVENTS_MAX>,
 }
 
 impl ClaimEventLog {

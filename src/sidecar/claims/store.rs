@@ -40,7 +40,7 @@ pub struct Claims {
     timers: BTreeSet<(Instant, ClaimKey)>,
     tombstones: Tombstones,
     /// Ended claims that may become tombstones.
-    tombstone_candidates: SmallVec<[ClaimKey; 4]>,
+    tombstone_candidates: SmallVec<ClaimKey, 4>,
     /// Callers that watched a claim which has changed.
     woken_watchers: Vec<CallerId>,
     unsaved: UnsavedClaims,

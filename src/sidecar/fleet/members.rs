@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 
 use super::placement_map::PlacementMap;

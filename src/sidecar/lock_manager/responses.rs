@@ -115,7 +115,7 @@ pub enum AwaitedReply {
 #[derive(Debug, Default)]
 pub struct Responses {
     ready: Vec<(CallerId, CallerResponse)>,
-    release_callers: BTreeMap<AwaitedReply, SmallVec<[CallerId; 1]>>,
+    release_callers: BTreeMap<AwaitedReply, SmallVec<CallerId, 1>>,
     last_caller_id: u64,
 }
 

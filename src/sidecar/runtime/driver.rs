@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
@@ -420,7 +420,7 @@ impl Driver {
         state.send_responses();
         self.drain.update(&state.lock_manager);
         self.publish_mode(&state.lock_manager);
-        let nodes_with_frames: SmallVec<[usize; 4]> = state
+        let nodes_with_frames: SmallVec<usize, 4> = state
             .lock_manager
             .streams()
             .filter(|stream| state.lock_manager.has_frame(now, *stream))

@@ -27,7 +27,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock::platform::clock::{BootClock, Clock};
 use tempfile::TempDir;
 

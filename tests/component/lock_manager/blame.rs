@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use sidelock_platform::clock::Instant;
 use sidelock_sidecar::cluster_client::frame::IncomingFrame;

@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock_table::Table;
 use sidelock_table::claim::{EndCause, Mode};
 use sidelock_table::command::*;
@@ -107,7 +107,7 @@ fn random_run(seed: u64, version: u32, has_hints: bool) -> (Vec<OperationReply>,
             continue;
         }
         let count = 1 + usize::from(rng.random_ratio(1, 5));
-        let locks = LOCKS.choose_multiple(&mut rng, count);
+        let locks = LOCKS.sample(&mut rng, count);
         let locks: Vec<_> = locks
             .map(|it| (*it, [X, S, permits(1, 2)][rng.random_range(0..3)]))
             .collect();

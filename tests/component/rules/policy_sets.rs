@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock_table::apply::policy_set::{POLICIES_MAX, check, single_changes};
 use sidelock_table::command::{Command, Policy, PolicySet};
 use sidelock_table::reply::{PolicyError, Reply};

@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock_table::Table;
 use sidelock_table::apply::restore::RestorePoint;
 use sidelock_table::id::TOKEN_MAX;

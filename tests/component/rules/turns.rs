@@ -1,7 +1,7 @@
 //! Turns in the lock table.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock_table::Table;
 use sidelock_table::delegation::turns::{GROUPED_WAITERS_MAX, TURN_WAITERS_MAX};
 use sidelock_table::id::*;

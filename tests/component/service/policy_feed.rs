@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock::core::entries::policy_feed::{FeedCursor, PolicyFeed};
 use sidelock::sidecar::cluster_client::codec::decode;
 use sidelock::sidecar::cluster_client::policy_copy::PolicyCopy;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock_testkit::sidecar::linearizability::{self, Grant, Mode};
 
 use crate::client::{Client, Granted, Kind, NotGranted, now_ms};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
 use serde_json::json;
 use sidelock::platform::clock::{BootClock, Clock};

@@ -1,7 +1,7 @@
 //! Tests the check for linearizability on which the runs rely.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock_testkit::sidecar::linearizability::{Grant, Mode, check};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 

@@ -96,9 +96,9 @@ fn chosen(args: &Args) -> Fallible<Vec<String>> {
     }
     let mut rng = StdRng::seed_from_u64(args.seed);
     let mut names = args.rows.clone();
-    let selected = ROWS.choose_multiple(&mut rng, args.select);
+    let selected = ROWS.sample(&mut rng, args.select);
     names.extend(selected.map(|row| row.name.to_owned()));
-    let pairs = std::iter::repeat_with(|| ROWS.choose_multiple_array::<_, 2>(&mut rng));
+    let pairs = std::iter::repeat_with(|| ROWS.sample_array::<_, 2>(&mut rng));
     // A host has only one clock.
     let has_clock = |row: &Row| matches!(row.causes, [Cause::Clock(..), ..]);
     let pairs = pairs.flatten().filter(|pair| !pair.iter().all(has_clock));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sidelock::platform::storage_engine::{
     BackgroundJob, Engine, KeyReader, Keyspace, ScanVisitor, SnapshotJob, SyncCallback, Syncer,

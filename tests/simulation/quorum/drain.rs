@@ -1,6 +1,6 @@
 //! A sidecar stops in order, with the steps of `src/sidecar/runtime/drain.rs`. Its apps go on until the process has ended.
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::sidecar::ids::CallerId;
 use sidelock::sidecar::lock_manager::state::LockManager;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
-use rand::Rng;
+use rand::RngExt;
 use sidelock::core::raft::group::LogRetention;
 use sidelock::platform::storage_engine::Syncer as _;
 use sidelock::sidecar::lock_manager::state::LockManager;

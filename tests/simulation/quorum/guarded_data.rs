@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::id::Token;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use sidelock::core::raft_types::{LogId, is_quorum};
 use sidelock::sidecar::service::{ClaimRequest, ClaimState};

@@ -38,7 +38,7 @@ mod teams;
 mod transcript;
 mod world;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::table::version;
 
 use apps::workload::Workload;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use rand::Rng;
+use rand::RngExt;
 use sidelock::core::membership::change::MembershipManager;
 use sidelock::core::membership::steps::UnfinishedChange;
 use sidelock::core::raft_types::{DiskId, Member, Membership};

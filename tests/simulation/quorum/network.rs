@@ -1,7 +1,7 @@
 //! The simulated network delays, loses and duplicates calls between nodes, and may change their order, except that of
 //! appends. Frames of a sidecar's stream arrive once and in order.
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::core::raft_types::node_id_of;
 use sidelock::wire::v1;
 use tokio::sync::oneshot;

@@ -1,6 +1,6 @@
 //! An operator sets and removes random policies while apps use the locks.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sidelock::table::command::{Command, Policy};
 

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Read;
 
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 thread_local! {
     static RNG: RefCell<Option<SmallRng>> = const { RefCell::new(None) };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use sidelock::queries::AnyOutput;
 use sidelock::queries::locks::GetLock;
 use sidelock::queries::token::VerifyToken;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::channel::mpsc;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock::core::raft_types::{DiskId, Member};
 use sidelock::sidecar::service::SidecarMode;
 use sidelock::table::Table;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock_sidecar::lock_manager::state::{Completion, LockManager};
 use sidelock_sidecar::recovery::record_codec;
 use sidelock_table::id::ClaimId;

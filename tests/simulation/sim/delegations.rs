@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sidelock_sidecar::ids::CallerId;
 use sidelock_sidecar::lock_manager::responses::ClaimResult;

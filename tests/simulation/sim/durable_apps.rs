@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use sidelock_platform::clock::Instant;
 use sidelock_sidecar::ids::CallerId;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock_leader::proposals::next_entry::{Proposals, distribute_replies};
 use sidelock_leader::proposals::proposal_queue::EntryContents;
 use sidelock_leader::{NextEntry, Role};

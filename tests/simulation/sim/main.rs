@@ -24,7 +24,7 @@ use sidelock_testkit::sidecar::trace;
 mod turns;
 mod world;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock_table::claim::EndCause;
 use sidelock_table::command::Command;
 use sidelock_table::state::lock_table::HistoryEvent;

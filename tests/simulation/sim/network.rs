@@ -1,7 +1,7 @@
 //! The network between sidecars and leader. Streams can end or be slow, and frames of killed processes can arrive later.
 //! Frames of one stream arrive in order and unchanged.
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock_leader::proposals::next_entry::{Proposal, RenewalPace};
 use sidelock_sidecar::cluster_client::codec;
 use sidelock_sidecar::lock_manager::state::CallerResponse;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock_sidecar::service::{ClaimRequest, ClaimState};
 use sidelock_table::claim::{LockRequest, Mode};
 use sidelock_table::command::Command;

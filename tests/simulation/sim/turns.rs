@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock_sidecar::service::ClaimState;
 use sidelock_table::claim::Mode;
 use sidelock_table::command::{Command, Policy};

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock_leader::Leader;
 use sidelock_platform::clock::Instant;
 use sidelock_sidecar::ids::StreamRef;

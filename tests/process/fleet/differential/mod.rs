@@ -9,7 +9,7 @@ mod deployment;
 use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use actions::{TAGS, random_action};
 use deployment::Deployment;

@@ -2,7 +2,7 @@
 
 use std::task::Poll;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use sidelock::sidecar::cluster_client::frame::{CallReply, CallRequest};
 use sidelock::sidecar::lock_manager::state::CallerResponse;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::sidecar::lock_manager::state::{CallerResponse, Completion};
 use sidelock::sidecar::service::{
     Binding, ClaimAnswer, ClaimError, ClaimReason, ClaimState, ClaimView, ReleaseAnswer,

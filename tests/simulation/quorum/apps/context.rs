@@ -1,6 +1,6 @@
 //! The parts of the simulation that an app can use.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sidelock::table::id::{LockName, Token};
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sidelock::sidecar::service::ClaimRequest;
 use sidelock::table::claim::{LockRequest, Mode};

@@ -2,7 +2,7 @@
 
 use std::task::Poll;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use sidelock::queries::held_locks::ListHeldLocks;
 use sidelock::queries::held_locks::SortKey;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::task::Poll;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::sidecar::lock_manager::state::CallerResponse;
 use sidelock::table::claim::ClaimInfo;
 use sidelock::table::command::{Acquire, Change, Compare, Take, Transaction};

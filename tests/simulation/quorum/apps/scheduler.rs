@@ -1,6 +1,6 @@
 //! Starts apps, and runs them in each step.
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::sidecar::ids::CallerId;
 use sidelock::table::id::ClaimId;
 

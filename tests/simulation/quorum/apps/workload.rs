@@ -1,7 +1,7 @@
 //! The mix of the apps. It changes every few seconds, because features hide each other: a list or a durable claim takes a
 //! delegation back, and a busy lock never sees a lease expire.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

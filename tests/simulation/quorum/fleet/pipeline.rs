@@ -4,7 +4,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::sidecar::lock_manager::state::CallerResponse;
 use sidelock::sidecar::service::{
     ClaimAnswer, ClaimError, ClaimRequest, ClaimState, ClaimView, ReleaseAnswer, Unavailable,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sidelock::sidecar::service::ClaimRequest;
 use sidelock::table::claim::{LockRequest, Mode};
 use sidelock::table::fleet::hash_slot::HashSlot;

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidelock::sidecar::fleet::placement_map::PlacementMap;
 use sidelock::sidecar::service::ClaimState;
 use sidelock::table::Table;

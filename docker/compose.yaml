@@ -51,7 +51,7 @@ x-sidecar-environment: &sidecar-environment
 # restart alone.
 x-pod: &pod
   <<: *hardened
-  image: ${APP_IMAGE:-docker.io/library/python:3.14-slim-bookworm}
+  image: ${APP_IMAGE:-docker.io/library/python:3.15-slim-bookworm}
   command: [sleep, infinity]
   user: "65534:65534"
   # Process 1 ignores SIGTERM by default.
@@ -60,7 +60,7 @@ x-pod: &pod
 
 x-app: &app
   <<: *hardened
-  image: ${APP_IMAGE:-docker.io/library/python:3.14-slim-bookworm}
+  image: ${APP_IMAGE:-docker.io/library/python:3.15-slim-bookworm}
   command: [python3, /app.py]
   user: "65534:65534"
   volumes:

@@ -43,7 +43,7 @@ export class Connection {
   constructor(address: NetConnectOpts, tls: TlsConnector | undefined) {
     this.#socket = openSocket(address, tls)
       .unref() // until its first request
-      .on("data", (bytes) => this.#read(bytes))
+      .on("data", (bytes: Buffer) => this.#read(bytes))
       .on("end", () => this.#end())
       .on("error", (error) => {
         const refusal = tls?.refusal(error, this.#socket);

@@ -56,7 +56,7 @@ export class RenewalThread {
       // After a blocked event loop, timers run before the message that has long arrived is read.
       const timer = setTimeout(() => setImmediate(settle, false), START_MAX_MS);
       worker.on("message", (notice: Notice) => (notice.kind === "started" ? settle(true) : this.#receive(notice)));
-      worker.on("error", (error) => warn(error.message));
+      worker.on("error", (error: Error) => warn(error.message));
       worker.on("exit", () => (isSettled ? this.#exited() : settle(false)));
       worker.unref();
     });

@@ -20,7 +20,7 @@
     <dependency>
       <groupId>io.opentelemetry</groupId>
       <artifactId>opentelemetry-api</artifactId>
-      <version>1.49.0</version>
+      <version>1.69.1</version>
       <scope>test</scope>
     </dependency>
     <dependency>

@@ -45,26 +45,26 @@
     <dependency>
       <groupId>org.springframework.retry</groupId>
       <artifactId>spring-retry</artifactId>
-      <version>2.0.12</version>
+      <version>2.0.13</version>
       <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.aspectj</groupId>
       <artifactId>aspectjweaver</artifactId>
-      <version>1.9.24</version>
+      <version>1.9.27</version>
       <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.postgresql</groupId>
       <artifactId>postgresql</artifactId>
-      <version>42.7.8</version>
+      <version>42.7.15</version>
       <scope>test</scope>
     </dependency>
     <!-- The tests' Postgres listens on a Unix socket, which its driver cannot use alone. -->
     <dependency>
       <groupId>com.kohlschutter.junixsocket</groupId>
       <artifactId>junixsocket-core</artifactId>
-      <version>2.10.1</version>
+      <version>2.11.1</version>
       <type>pom</type>
       <scope>test</scope>
     </dependency>

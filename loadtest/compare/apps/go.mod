@@ -1,6 +1,6 @@
 module apps
 
-go 1.22
+go 1.27
 
 require sidelock.dev/go v0.0.0
 

@@ -1,7 +1,7 @@
 // The last minor release that is open source (MPL 2.0) and whose module builds outside of its own repository.
 module sidelock.peers/consul
 
-go 1.26
+go 1.27
 
 tool github.com/hashicorp/consul
 

@@ -1,7 +1,7 @@
 // The newest release whose modules the module proxy and its checksum database have all of.
 module sidelock.peers/dapr
 
-go 1.26
+go 1.27
 
 require (
 	github.com/dapr/components-contrib v1.14.0-rc.6

@@ -1,6 +1,6 @@
 module sidelock.peers/etcd
 
-go 1.26
+go 1.27
 
 tool go.etcd.io/etcd/server/v3
 

@@ -24,7 +24,7 @@ class Range(NamedTuple):
     least: float
     most: float
 
-    def measured_by_node(self) -> "Range":
+    def measured_by_node(self) -> Range:
         return Range(self.least - AGE_RESOLUTION, self.most)
 
 
@@ -41,7 +41,7 @@ class Interval(NamedTuple):
     def length(self) -> Range:
         return self.overlap(self)
 
-    def overlap(self, other: "Interval") -> Range:
+    def overlap(self, other: Interval) -> Range:
         least, most = (min(a[1], b[1]) - max(a[0], b[0]) for a, b in zip(self, other, strict=True))
         return Range(max(least - SLACK, 0), max(most + SLACK, 0))
 
@@ -95,7 +95,7 @@ class Claim:
         """As a sidecar names the end. The workload loses a durable claim only by letting it expire first."""
         return "expired" if self.is_durable and self.end == "lost" else self.end
 
-    def conflicts_with(self, other: "Claim") -> bool:
+    def conflicts_with(self, other: Claim) -> bool:
         return other is not self and not self.fields.get("mode") == other.fields.get("mode") == "shared"
 
     def lease_left(self, during: Period) -> Range:

@@ -1,7 +1,7 @@
 // The version is the one in loadtest/peers/dapr, for the same reason.
 module sidelock.tests/dapr
 
-go 1.22.5
+go 1.27
 
 require (
 	github.com/dapr/components-contrib v1.14.0-rc.6

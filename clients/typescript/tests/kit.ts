@@ -52,13 +52,13 @@ test("Jest, Vitest and node:test take turns at one server", async () => {
   await using shared = await new TestServer().start();
   process.env.SIDELOCK_TEST_URL = shared.url;
   const requires = `const [assert, { Client }, { useTestServer }] = ["assert", "sidelock", "sidelock/testing"].map((it) => require(it));`;
-  const vitest = ["node_modules/vitest/vitest.mjs", "run", "--reporter=json", "--testTimeout=60000", "--root"];
+  const vitest = ["node_modules/vitest/vitest.mjs", "run", "--no-color", "--testTimeout=60000", "--root"];
   const outputs = await Promise.all([
     jest([`jest.useFakeTimers(); ${requires} ${TESTS}`], "--json", "--testTimeout=60000"),
     asModule("vitest", (folder) => node(...vitest, folder)),
     inNode(),
   ]).finally(() => delete process.env.SIDELOCK_TEST_URL);
-  for (const output of outputs) assert.match(output, /"numPassedTests":5,|# pass 5\n/);
+  for (const output of outputs) assert.match(output, /"numPassedTests":5,|Tests +5 passed \(5\)|# pass 5\n/);
 });
 
 test("tests share the server of an app that starts once", async () => {

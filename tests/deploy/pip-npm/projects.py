@@ -75,7 +75,7 @@ class PythonProject(Project):
 
 
 class TypeScriptProject(Project):
-    language, tools, program, three_passed = "typescript", ("sh", "node", "npm"), "node_modules/.bin/sidelock", "# pass 3\n"
+    language, tools, program, three_passed = "typescript", ("sh", "node", "npm"), "node_modules/.bin/sidelock", " pass 3\n"
 
     def install(self) -> None:
         (self.folder / "package.json").write_text('{ "type": "module" }')

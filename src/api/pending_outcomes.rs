@@ -52,7 +52,9 @@ impl PendingOutcomes {
     /// `None` if so many requests have their connections already.
     pub(crate) fn stay_connected(&self, count_max: usize) -> Option<Connected<'_>> {
         let others = self.connected.fetch_add(1, Ordering::Relaxed);
-        Some(Connected(&self.connected)).filter(|_| others < count_max)
+        // Also created for a refusal: dropping it takes the count back.
+        let connected = Connected(&self.connected);
+        (others < count_max).then_some(connected)
     }
 
     /// Ends the requests for this claim without an outcome.

@@ -135,7 +135,7 @@ impl fmt::Display for LockClass {
 
 impl fmt::Debug for LockClass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", &self.0)
+        write!(f, "{:?}", self.0)
     }
 }
 

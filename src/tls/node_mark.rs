@@ -32,8 +32,8 @@ pub(super) fn has_plaintext_mark(bytes: &[u8]) -> Option<bool> {
     if header[3] != SETTINGS_FRAME || header[0] != 0 || length > SETTINGS_MAX * SETTING_BYTES {
         return Some(false);
     }
-    let mut settings = payload.get(..length)?.chunks_exact(SETTING_BYTES);
-    Some(settings.any(|setting| {
+    let (settings, _) = payload.get(..length)?.as_chunks::<SETTING_BYTES>();
+    Some(settings.iter().any(|setting| {
         setting[..2] == INITIAL_WINDOW_SIZE && setting[2..] == NODE_WINDOW_BYTES.to_be_bytes()
     }))
 }

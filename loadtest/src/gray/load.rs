@@ -86,7 +86,7 @@ pub async fn measure(service: impl LockService, mut site: Site) -> anyhow::Resul
 
 /// Attempts overlap, because etcd answers a request that went to a lost leader only after seconds.
 async fn take_free_locks(service: Arc<impl LockService>, grants: watch::Sender<Vec<Instant>>) {
-    for attempt in 1.. {
+    for attempt in 1..=usize::MAX {
         let (service, grants) = (service.clone(), grants.clone());
         tokio::spawn(timeout(LEASE, async move {
             if let Some(held) = service.take(attempt).await {

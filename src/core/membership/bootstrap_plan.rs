@@ -282,9 +282,7 @@ mod tests {
                 node.backup_checksum = checksum.to_owned();
             }
             let heard = &mut nodes.get_mut(&3).unwrap().former_clusters;
-            heard.extend(
-                Some((former.to_owned(), "node 2".to_owned())).filter(|_| !former.is_empty()),
-            );
+            heard.extend((!former.is_empty()).then(|| (former.to_owned(), "node 2".to_owned())));
             plan_bootstrap(&nodes[&1], &peers(), &nodes)
         };
         for only_a_floor in ["", "+500"] {

@@ -412,6 +412,7 @@ impl RaftGroup {
 
     /// openraft takes no entry while the leader's lease has expired. A leader that still serves waits for the next reply to a
     /// heartbeat.
+    #[expect(clippy::result_large_err, reason = "openraft's own result")]
     async fn write(
         &self,
         batch: CommandBatch,

@@ -150,14 +150,18 @@ fn decode(content: &[u8], start: &[u8], boot_id: &[u8], now: Instant) -> AgeSamp
     let (is_same_boot, records): (bool, Vec<_>) = match content.strip_prefix(start) {
         Some(rest) => {
             let (id, records) = rest.split_at_checked(boot_id.len()).unwrap_or_default();
-            let values = records.chunks_exact(RECORD_BYTES).map_while(checked_value);
+            let (records, _) = records.as_chunks();
+            let values = records.iter().map_while(checked_value);
             (id == boot_id, values.filter_map(decode_value).collect())
         }
         // Without checksums, a file cannot be trusted after a crash of the machine.
         None => {
             let values = content.strip_prefix(boot_id).unwrap_or_default();
-            let values = values.chunks_exact(VALUE_BYTES);
-            (true, values.filter_map(decode_value).collect())
+            let (values, _) = values.as_chunks::<VALUE_BYTES>();
+            (
+                true,
+                values.iter().filter_map(|it| decode_value(it)).collect(),
+            )
         }
     };
     let now_ms = match records.last() {
@@ -175,7 +179,7 @@ fn decode(content: &[u8], start: &[u8], boot_id: &[u8], now: Instant) -> AgeSamp
     }
 }
 
-fn checked_value(record: &[u8]) -> Option<&[u8]> {
+fn checked_value(record: &[u8; RECORD_BYTES]) -> Option<&[u8]> {
     let (value, checksum) = record.split_last_chunk()?;
     (crc32c::crc32c(value) == u32::from_le_bytes(*checksum)).then_some(value)
 }

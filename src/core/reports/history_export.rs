@@ -74,8 +74,7 @@ fn log_record(record: &ExportedEvent) -> LogRecord {
 }
 
 fn attributes(item: &HistoryItemBody<'_>) -> Vec<KeyValue> {
-    let text =
-        |value: &str| Some(Value::StringValue(value.to_owned())).filter(|_| !value.is_empty());
+    let text = |value: &str| (!value.is_empty()).then(|| Value::StringValue(value.to_owned()));
     let integer = |value: u64| Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX));
     let seconds = |ms: u64| Value::DoubleValue(Duration::from_millis(ms).as_secs_f64());
     let first = item.locks.first();
@@ -89,10 +88,7 @@ fn attributes(item: &HistoryItemBody<'_>) -> Vec<KeyValue> {
         (names::LOCK_EVENT, text(item.event)),
         (names::LOCK_REVISION, Some(integer(item.revision))),
         (names::LOCK_NAME, first.and_then(|lock| text(lock.name))),
-        (
-            names::LOCK_NAMES,
-            Some(all).filter(|_| item.locks.len() > 1),
-        ),
+        (names::LOCK_NAMES, (item.locks.len() > 1).then_some(all)),
         (names::LOCK_COUNT, Some(integer(item.locks.len() as u64))),
         (names::LOCK_MODE, first.and_then(|lock| text(lock.mode))),
         (

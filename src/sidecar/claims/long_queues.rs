@@ -338,9 +338,11 @@ impl LongQueue {
         let passed = now.since(self.period_start);
         if passed >= PERIOD {
             let ended = std::mem::take(&mut self.current);
-            self.last = Some(ended)
-                .filter(|_| passed < PERIOD * 2)
-                .unwrap_or_default();
+            self.last = if passed < PERIOD * 2 {
+                ended
+            } else {
+                Default::default()
+            };
             self.period_start = now;
         }
     }

@@ -156,7 +156,7 @@ async fn a_busy_lock_can_be_read_and_is_delegated_again() {
     let served = cluster.serve().await;
     let local_grants = tokio::sync::Notify::new();
     let work = async |worker: u32| {
-        for job in 0.. {
+        for job in 0..=u32::MAX {
             let id = format!("job-{worker}-{job}");
             let claim = put(&served, &id, json!({"lock": "busy", "wait_ms": 60_000})).await;
             if claim.json()["local"] == true {

@@ -480,7 +480,7 @@ fn failing_disk(world: &mut World) {
 /// To a random node, or to the best successor.
 fn leader_transfer(world: &mut World) {
     let (leader, to) = (world.leader_or_random_node(), world.random_node());
-    let to = Some(world.nodes[to].member.node_id).filter(|_| to != leader);
+    let to = (to != leader).then_some(world.nodes[to].member.node_id);
     world.nodes[leader].spawn_change(async move |manager| {
         // The transfer may fail.
         manager.transfer_leadership(to).await.ok();

@@ -24,8 +24,9 @@ with Client().lock(sys.argv[1], ttl=300):
     print(child, flush=True)
     time.sleep(600)
 """
+# The child leaves the block, but not its task: since Python 3.14, asyncio then hangs in a fork, also without Sidelock.
 HOLD_ASYNC = START + """
-async def main():
+async def hold():
     async with AsyncClient().lock(sys.argv[1], ttl=300):
         said = os.pipe()
         child = os.fork()
@@ -36,6 +37,11 @@ async def main():
         {parent}
         print(child, flush=True)
         await asyncio.sleep(600)
+async def main():
+    try:
+        await hold()
+    finally:
+        os._exit(0)
 asyncio.run(main())
 """
 MULTIPROCESSING = START + """

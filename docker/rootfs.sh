@@ -16,7 +16,8 @@ install -m 644 "$in/THIRD-PARTY-NOTICES" "$root/usr/share/doc/sidelock"
 
 # The dynamic loader and the libraries, at the same paths as on Debian.
 copy_own_libraries() {
-    loaded=$(ldd "$root/sidelock")
+    # The loader may prefer the libraries of a compiler that is not Debian's.
+    loaded=$(LD_LIBRARY_PATH="/lib/$(uname -m)-linux-gnu" ldd "$root/sidelock")
     case $loaded in
         *"not found"*) echo "$loaded" >&2; exit 1 ;;
     esac

@@ -40,6 +40,7 @@
     </dependencies>
   </dependencyManagement>
 
+  <!-- Apps build the package with their own Maven. Later versions of surefire, source and flatten refuse Maven 3.8. -->
   <build>
     <plugins>
       <plugin>
@@ -74,7 +75,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.7.0</version>
+        <version>3.5.5</version>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
@@ -89,7 +90,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-source-plugin</artifactId>
-        <version>3.5.0</version>
+        <version>3.4.0</version>
         <executions>
           <execution>
             <goals>
@@ -126,7 +127,7 @@
         <!-- Makes each POM complete: without a parent, and with the version. -->
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>flatten-maven-plugin</artifactId>
-        <version>1.10.2</version>
+        <version>1.7.3</version>
         <configuration>
           <flattenMode>ossrh</flattenMode>
           <outputDirectory>${project.build.directory}</outputDirectory>

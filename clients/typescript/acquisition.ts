@@ -71,7 +71,7 @@ export class Acquisition {
     const endWait = this.#waitMs > 0 ? cancellations.beginWait(locks, this.#signal) : undefined;
     idle.pin(this);
     try {
-      const pause = endWait ? cancellations.whenResumed(locks) : this.#keeper.renewer.whenCancelled(locks);
+      const pause = endWait ? cancellations.whenResumed(locks) : cancellations.whenTriesResume(this.#keeper.renewer.whenCancelled(locks));
       if (pause) await pause;
       const claim = await this.#repeatAttempts();
       if (!claim.durable && !claim.lost) idle.pin(claim);

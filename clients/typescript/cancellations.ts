@@ -29,6 +29,8 @@ export class Cancellations {
   readonly #demands = new Map<string, Demand>();
   /** By lock, the last pause of a release or a try, until it is over. */
   readonly #pauses = new Map<string, Promise<void>>();
+  /** Of the releases by id, until they are over. */
+  readonly #pausesOfTries = new Set<Promise<unknown>>();
 
   /** Returns the function that ends the wait. */
   beginWait(locks: string[], signal: AbortSignal | undefined): () => void {
@@ -66,6 +68,17 @@ export class Cancellations {
   whenResumed(locks: string[]): Promise<unknown> | undefined {
     const pauses = this.#pauses.size ? locks.flatMap((lock) => this.#pauses.get(lock) ?? []) : [];
     return pauses.length ? Promise.all(pauses) : undefined;
+  }
+
+  /** A release by id may free any lock, so a later try of any lock must not overtake it. */
+  pauseTries(pause: Promise<unknown>): void {
+    this.#pausesOfTries.add(pause);
+    void pause.then(() => this.#pausesOfTries.delete(pause));
+  }
+
+  /** Extends the pause that a try has for its own locks. */
+  whenTriesResume(own: Promise<unknown> | undefined): Promise<unknown> | undefined {
+    return this.#pausesOfTries.size ? Promise.all([own, ...this.#pausesOfTries]) : own;
   }
 
   settle(claimIds: Iterable<string>): void {

@@ -114,7 +114,7 @@ export class Client {
     const inBlock = Lock.ofBlock(claimId);
     if (inBlock) return inBlock.giveUp("released");
     const { renewer, sidecar } = this.#keeper;
-    const cancellations = renewer.whenCancelled(renewer.cancellations.locks()); // the id does not name its locks
+    const cancellations = renewer.whenAllCancelled();
     if (cancellations) await cancellations;
     await sidecar.release(claimPath(claimId));
   }

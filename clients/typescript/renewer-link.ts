@@ -89,6 +89,13 @@ export class RenewerLink implements ThreadUser {
     return this.cancellations.whenResumed(locks);
   }
 
+  /** For a release by id, which does not name its locks. */
+  whenAllCancelled(): Promise<unknown> | undefined {
+    const pause = this.whenCancelled(this.cancellations.locks());
+    if (pause) this.cancellations.pauseTries(pause);
+    return pause;
+  }
+
   #sendCancellations(): void {
     for (const claimId of this.#unsent.splice(0)) this.send({ kind: "abandon", claimId });
   }

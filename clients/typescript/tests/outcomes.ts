@@ -130,6 +130,22 @@ test("a release by id waits for earlier cancellations", async (t) => {
   await call;
 });
 
+test("a try does not overtake a release by id that waits for the cancellations of another lock", async (t) => {
+  const stop = new AbortController();
+  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const options = { durable: true, ttlMs: 600_000 };
+  const [held] = [await client.lock("a", options), await client.lock("b", options)];
+  const call = assert.rejects(client.lock("b", { waitMs, signal: stop.signal }), { name: "AbortError" });
+  await until(() => seen.accepted);
+  await client.read("b"); // lets the call read its 202
+  const began = performance.now();
+  stop.abort();
+  const release = client.release(held.claimId);
+  await client.tryLock("a", options);
+  assert.ok(performance.now() - began > 200);
+  await Promise.all([release, call]);
+});
+
 test("only one release in a second waits for cancellations while another call wants the lock", async (t) => {
   const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
   const options = { durable: true, ttlMs: 600_000, waitMs, mode: "shared" } as const;

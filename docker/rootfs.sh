@@ -21,7 +21,7 @@ copy_own_libraries() {
     case $loaded in
         *"not found"*) echo "$loaded" >&2; exit 1 ;;
     esac
-    for library in $(echo "$loaded" | grep -o '/[^ ]*'); do
+    for library in $(echo "$loaded" | grep -o '/[^ ]*' | xargs realpath --no-symlinks); do
         cp --dereference --parents --preserve=mode "$library" "$root"
         # Vulnerability scanners need the package's status, and the libraries' licences require the copyright file.
         package=$(dpkg -S "$library" "/usr$library" 2>/dev/null | head -n 1 | cut -d : -f 1)

@@ -30,7 +30,9 @@ def put(root, source, target):
 
 
 def put_libraries(root, *programs):
-    for library in set(re.findall(r"(/\S+) \(0x", attempt("ldd", *programs).stdout)):
+    # An image has no cache for the loader, so it would not find the libraries of a compiler in another folder.
+    folders = f"LD_LIBRARY_PATH={os.environ['LD_LIBRARY_PATH']}:/lib/{os.uname().machine}-linux-gnu"
+    for library in set(re.findall(r"(/\S+) \(0x", attempt("env", folders, "ldd", *programs).stdout)):
         put(root, library, library)
 
 

@@ -29,7 +29,7 @@ export class Cancellations {
   readonly #demands = new Map<string, Demand>();
   /** By lock, the last pause of a release or a try, until it is over. */
   readonly #pauses = new Map<string, Promise<void>>();
-  /** Of the releases by id, until they are over. */
+  /** The current pauses of releases by id. Every try waits for them. */
   readonly #pausesOfTries = new Set<Promise<unknown>>();
 
   /** Returns the function that ends the wait. */

@@ -232,9 +232,10 @@ export class Acquisition {
 
   /** A DELETE that overtakes the claim uses its id up. */
   async #withdraw(): Promise<void> {
+    const [{ sidecar, renewer }, { id }] = [this.#keeper, this.#claim];
     this.#keeper.forget(this.#claim);
     if (this.#mayWaitOnStream) this.#cancelWait(false);
-    if (this.#mayExist) await withdraw(this.#keeper.sidecar, `${claimPath(this.#claim.id)}?unused=true`);
+    if (this.#mayExist) await withdraw(sidecar, `${claimPath(id)}?unused=true`, () => renewer.cancellations.noteDeletion(id));
   }
 
   #cancelWait(isAccepted: boolean): void {

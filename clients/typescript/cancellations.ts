@@ -8,6 +8,8 @@ const WANTED_INTERVAL_MS = 1000;
 
 interface Cancellation {
   locks: string[];
+  /** Whether the sidecar has answered the claim's DELETE. */
+  isDeleted: boolean;
   /** The releases that wait for it. */
   releases: (() => void)[];
 }
@@ -23,7 +25,7 @@ interface Demand {
 export class Cancellations {
   /** By claim id. */
   readonly #pending = new Map<string, Cancellation>();
-  /** By lock. The renewer settles cancellations in their order. */
+  /** By lock. Cancellations are settled in their order. */
   readonly #last = new Map<string, Cancellation>();
   /** By lock. */
   readonly #demands = new Map<string, Demand>();
@@ -43,7 +45,7 @@ export class Cancellations {
 
   add(claimId: string, locks: string[]): void {
     if (this.#pending.has(claimId)) return;
-    const cancellation = { locks, releases: [] };
+    const cancellation = { locks, isDeleted: false, releases: [] };
     this.#pending.set(claimId, cancellation);
     for (const lock of locks) this.#last.set(lock, cancellation);
   }
@@ -88,6 +90,16 @@ export class Cancellations {
       this.#pending.delete(claimId);
       for (const lock of settled.locks) if (this.#last.get(lock) === settled) this.#last.delete(lock);
       for (const wake of settled.releases) wake();
+    }
+  }
+
+  /** A DELETE cancels a wait too, and is usually sooner than the renewer, whose cancellations share requests. */
+  noteDeletion(claimId: string): void {
+    const deleted = this.#pending.get(claimId);
+    if (deleted) deleted.isDeleted = true;
+    for (const [oldest, { isDeleted }] of this.#pending) {
+      if (!isDeleted) return;
+      this.settle([oldest]);
     }
   }
 

@@ -16,8 +16,8 @@ export function cleanUp(sidecar: Sidecar, path: string, headers?: Record<string,
 }
 
 /** For the claim of a call that has failed. Thousands of calls can be cancelled at once, and must delay no holder's release. */
-export function withdraw(sidecar: Sidecar, path: string): Promise<void> {
-  return begin(() => isDone(sidecar.delete("withdrawal", path)));
+export function withdraw(sidecar: Sidecar, path: string, onDeleted: () => void): Promise<void> {
+  return begin(() => isDone(sidecar.delete("withdrawal", path).then(onDeleted)));
 }
 
 /** Waits briefly, so that the caller usually finds the lock free afterwards, and goes on in the background. */

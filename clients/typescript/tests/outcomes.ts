@@ -18,6 +18,17 @@ interface Faults {
   answer?(answer: IncomingMessage): unknown;
 }
 
+/** Refuses all renewals, and the DELETE of each cancelled claim for 600 ms. */
+function slowCancellations(): Faults {
+  const refusedUntil = new Map<string, number>();
+  return {
+    request({ url = "" }, response) {
+      if (url.endsWith("?unused=true") && !refusedUntil.has(url)) refusedUntil.set(url, performance.now() + 600);
+      if (url.endsWith("/renew") || performance.now() < (refusedUntil.get(url) ?? 0)) response.writeHead(503).end();
+    },
+  };
+}
+
 async function startProxy(t: TestContext, faults: Faults = {}) {
   const target = server.url;
   const seen = { claims: [] as IncomingMessage[], streams: [] as ServerResponse[], accepted: 0, events: "", renewals: "" };
@@ -96,7 +107,7 @@ for (const durable of [false, true]) {
 
 test("a release waits for an earlier cancellation of its own lock, but not for ever", async (t) => {
   const stop = new AbortController();
-  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const { client, seen } = await startProxy(t, slowCancellations());
   const held = await client.lock("a", { durable: true, ttlMs: 600_000 });
   const call = assert.rejects(client.lock("a", { waitMs, signal: stop.signal }), { name: "AbortError" });
   await until(() => seen.accepted);
@@ -118,7 +129,7 @@ test("a release waits for an earlier cancellation of its own lock, but not for e
 
 test("a release by id waits for earlier cancellations", async (t) => {
   const stop = new AbortController();
-  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const { client, seen } = await startProxy(t, slowCancellations());
   const held = await client.lock("a", { durable: true, ttlMs: 600_000 });
   const call = assert.rejects(client.lock("a", { waitMs, signal: stop.signal }), { name: "AbortError" });
   await until(() => seen.accepted);
@@ -130,9 +141,36 @@ test("a release by id waits for earlier cancellations", async (t) => {
   await call;
 });
 
+test("a release waits only until each earlier cancelled claim is deleted", async (t) => {
+  let refused = "";
+  const { client, seen } = await startProxy(t, {
+    request: ({ url }, response) => (url!.endsWith("/renew") || url === refused) && response.writeHead(503).end(),
+  });
+  await server.hold("a");
+  const stops = [new AbortController(), new AbortController()];
+  const calls = [];
+  for (const { signal } of stops) {
+    calls.push(assert.rejects(client.lock("a", { waitMs, signal }), { name: "AbortError" }));
+    await until(() => seen.accepted === calls.length);
+  }
+  const timeRelease = async () => {
+    const { claimId } = await client.lock("b", { durable: true, waitMs });
+    const began = performance.now();
+    await client.release(claimId);
+    return performance.now() - began;
+  };
+  refused = `/v1/claims/${claimIdOf(seen.claims[0])}?unused=true`;
+  for (const stop of stops) stop.abort();
+  await Promise.all(calls);
+  assert.ok((await timeRelease()) > 200);
+  refused = "";
+  // The DELETE is repeated within a second. On a busy machine, only some releases are quick.
+  for (let tries = 1; (await timeRelease()) > 200; tries++) assert.ok(tries <= 40, "each release waits");
+});
+
 test("a try does not overtake a release by id that waits for the cancellations of another lock", async (t) => {
   const stop = new AbortController();
-  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const { client, seen } = await startProxy(t, slowCancellations());
   const options = { durable: true, ttlMs: 600_000 };
   const [held] = [await client.lock("a", options), await client.lock("b", options)];
   const call = assert.rejects(client.lock("b", { waitMs, signal: stop.signal }), { name: "AbortError" });
@@ -147,7 +185,7 @@ test("a try does not overtake a release by id that waits for the cancellations o
 });
 
 test("only one release in a second waits for cancellations while another call wants the lock", async (t) => {
-  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const { client, seen } = await startProxy(t, slowCancellations());
   const options = { durable: true, ttlMs: 600_000, waitMs, mode: "shared" } as const;
   // On a busy machine, only some releases are quick.
   for (let tries = 1, tookMs = Infinity; tookMs > 200; tries++) {
@@ -173,7 +211,7 @@ test("only one release in a second waits for cancellations while another call wa
 
 test("a try waits for an earlier cancellation of its lock, and later calls do not overtake it", async (t) => {
   const stop = new AbortController();
-  const { client, seen } = await startProxy(t, { request: ({ url }, response) => url!.endsWith("/renew") && response.writeHead(503).end() });
+  const { client, seen } = await startProxy(t, slowCancellations());
   const reader = { durable: true, ttlMs: 600_000, mode: "shared" } as const;
   await client.lock("a", reader);
   const call = assert.rejects(client.lock("a", { waitMs, signal: stop.signal }), { name: "AbortError" });

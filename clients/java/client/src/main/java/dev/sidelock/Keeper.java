@@ -45,8 +45,8 @@ final class Keeper {
     private final Map<String, KeptClaim> claims = new HashMap<>();
     /** Ids that the sidecar has yet to unbind, or whose waits it has yet to cancel. */
     private final Set<String> abandoned = new HashSet<>();
-    /** By lock, the last of these ids that has waited for it. */
-    private final Map<Object, String> lastCancelled = new HashMap<>();
+    /** By lock, those of these ids that may still wait for it. No set is empty. */
+    private final Map<Object, Set<String>> cancelled = new HashMap<>();
     /** By lock. */
     private final Map<Object, Demand> demands = new HashMap<>();
     /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
@@ -116,7 +116,7 @@ final class Keeper {
     private void replaceStream() {
         stream = null;
         abandoned.clear();
-        lastCancelled.clear();
+        cancelled.clear();
         sidecar.transport.closeIdle();
         wakeBy(System.nanoTime() + Sidecar.RETRY.toNanos() / 10); // soon: a sidecar that still runs may have ended the claims
     }
@@ -226,12 +226,18 @@ final class Keeper {
         return CompletableFuture.runAsync(() -> {
             try {
                 sidecar.release(Sidecar.claimPath(claim.id) + query, "", CLEANUP_MAX);
+                recordDeletion(claim);
             } catch (LockException error) {
                 if (!error.isLoss()) abandon(claim);
             } finally {
                 retire(claim);
             }
         }, cleaners);
+    }
+
+    /** A deletion cancels a wait too, and is usually sooner than the next round. */
+    private synchronized void recordDeletion(KeptClaim claim) {
+        for (var lock : claim.names) cancelled.computeIfPresent(lock, (it, ids) -> ids.remove(claim.id) && ids.isEmpty() ? null : ids);
     }
 
     /** Lets a claim end with its lease. */
@@ -243,7 +249,7 @@ final class Keeper {
     synchronized void cancelWait(KeptClaim claim) {
         if (stream == null) return;
         abandoned.add(claim.id);
-        for (var lock : claim.names) lastCancelled.put(lock, claim.id);
+        for (var lock : claim.names) cancelled.computeIfAbsent(lock, it -> new HashSet<>()).add(claim.id);
         wakeBy(roundAt + Sidecar.RETRY.toNanos()); // steady cancellations share rounds
     }
 
@@ -254,8 +260,8 @@ final class Keeper {
     void awaitCancellations(List<?> names) {
         CompletableFuture<?>[] rounds;
         synchronized (this) {
-            if (lastCancelled.isEmpty()) return;
-            rounds = (names.isEmpty() ? lastCancelled.keySet().stream() : names.stream()).filter(lastCancelled::containsKey).map(demands::get)
+            if (cancelled.isEmpty()) return;
+            rounds = (names.isEmpty() ? cancelled.keySet().stream() : names.stream()).filter(cancelled::containsKey).map(demands::get)
                     .map(demand -> demand == null ? hurryRound() : demand.roundToAwait(this::hurryRound))
                     .toArray(CompletableFuture<?>[]::new);
         }
@@ -298,7 +304,8 @@ final class Keeper {
             sendBatches(current, "abandon", due.abandoned());
             synchronized (this) {
                 due.abandoned().forEach(abandoned::remove);
-                lastCancelled.values().retainAll(abandoned);
+                cancelled.values().forEach(ids -> ids.retainAll(abandoned));
+                cancelled.values().removeIf(Set::isEmpty);
             }
             if (!current.isClosed()) sidecar.transport.openSpare();
         } catch (InterruptedException | LockException failed) {

@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -56,6 +57,12 @@ class OutcomeTest {
 
     private List<String> claimIds() { return passed.stream().flatMap(text -> CLAIM.matcher(text).results()).map(it -> it.group(1)).toList(); }
 
+    /** Drops {@code abandon}, and delays the DELETE of a cancelled claim. */
+    private static String slowCancellations(String text) {
+        if (text.contains("?unused=true")) new CompletableFuture<>().completeOnTimeout(null, 1, TimeUnit.SECONDS).join();
+        return text.contains("\"abandon\"") ? null : text;
+    }
+
     /** Returns when the call has got its 202. */
     private CompletableFuture<Long> beginWait(Request kind) throws InterruptedException {
         int before = (int) count(ACCEPTED);
@@ -96,7 +103,7 @@ class OutcomeTest {
         held.release();
         var own = client.lock(durable);
         var waiter = beginWait(durable);
-        change = text -> text.contains("\"abandon\"") ? null : text;
+        change = OutcomeTest::slowCancellations;
         long began = System.nanoTime();
         waiter.cancel(false);
         own.release();
@@ -123,9 +130,23 @@ class OutcomeTest {
         assertWaitsForCancellation(client.renew(client.lock(durable).claimId(), null)::release);
     }
 
+    @Test void a_release_does_not_wait_for_a_cancelled_claim_that_is_deleted() throws Exception {
+        change = text -> text.contains("\"abandon\"") ? null : text;
+        beginWait(durable).cancel(false);
+        await("\"abandon\"", 1);
+        // On a busy machine, only some releases are quick.
+        for (long tries = 1, took = Long.MAX_VALUE; took > Duration.ofMillis(200).toNanos(); tries++) {
+            assertTrue(tries <= 10, "each release waits");
+            var own = client.lock(Request.of(name + "/other").durable());
+            long began = System.nanoTime();
+            client.release(own.claimId());
+            took = System.nanoTime() - began;
+        }
+    }
+
     private void assertWaitsForCancellation(Runnable release) throws Exception {
         var waiter = beginWait(durable);
-        change = text -> text.contains("\"abandon\"") ? null : text;
+        change = OutcomeTest::slowCancellations;
         long began = System.nanoTime();
         waiter.cancel(false);
         release.run();
@@ -134,7 +155,7 @@ class OutcomeTest {
 
     @Test void only_one_release_in_a_second_waits_for_cancellations_while_another_call_wants_the_lock() throws Exception {
         held.release();
-        change = text -> text.contains("\"abandon\"") ? null : text;
+        change = OutcomeTest::slowCancellations;
         // On a busy machine, only some releases are quick.
         for (long tries = 1, waitedMin = Duration.ofMillis(200).toNanos(), took = Long.MAX_VALUE; took > waitedMin; tries++) {
             assertTrue(tries <= 10, "each release waits");
@@ -154,7 +175,7 @@ class OutcomeTest {
 
     @Test void concurrent_releases_wait_for_a_cancellation_while_another_call_wants_the_lock() throws Exception {
         held.release();
-        change = text -> text.contains("\"abandon\"") ? null : text;
+        change = OutcomeTest::slowCancellations;
         var readers = List.of(client.lock(durable.mode("shared")), client.lock(durable.mode("shared")));
         var cancelled = beginWait(durable);
         var next = beginWait(durable);

@@ -23,7 +23,7 @@ type claim struct {
 	renewal sync.Mutex // makes the last answer that of the last renewal
 
 	asyncRelease bool
-	lockNames    []string // as requested; nil for a claim that was taken over
+	lockNames    []string
 
 	locks        []*Lock // that are not released; several after a re-entry
 	loss         error
@@ -188,7 +188,7 @@ func (c *claim) release(isLost bool) (err error) {
 		defer limit.stop()
 		err = c.keeper.pool.delete(ctx, limit, path, c.lossHeader())
 	} else {
-		if c.lockNames == nil || c.stream != nil && c.stream.sendsOutcomes {
+		if c.stream == nil || c.stream.sendsOutcomes { // a claim that was taken over has no stream
 			c.keeper.awaitCancellations(c.lockNames)
 		}
 		err = c.keeper.pool.release(path, c.asyncRelease)

@@ -141,7 +141,11 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 	if granted.isEarly() {
 		granted = keeper.sidecar.refresh(ctx, granted)
 	}
-	return (&claim{keeper: keeper, id: claimID, durable: true}).start(ctx, granted, nil)
+	taken := &claim{keeper: keeper, id: claimID, durable: true}
+	for _, lock := range granted.Locks {
+		taken.lockNames = append(taken.lockNames, lock.Name)
+	}
+	return taken.start(ctx, granted, nil)
 }
 
 // Release gives a durable lock back, which any process may have taken. You can repeat it.
@@ -150,8 +154,13 @@ func (c *Client) Renew(ctx context.Context, claimID string, ttl time.Duration) (
 // for the work of WithLock as Lock.Release does.
 func (c *Client) Release(claimID string) error {
 	keeper := c.keeper()
-	awaitWork(keeper.stopClaim(claimID)...)
-	keeper.awaitCancellations(nil)
+	locks := keeper.stopClaim(claimID)
+	awaitWork(locks...)
+	var names []string
+	if len(locks) > 0 {
+		names = locks[0].claim.lockNames
+	}
+	keeper.awaitCancellations(names)
 	return keeper.pool.release(claimPath(claimID), false)
 }
 

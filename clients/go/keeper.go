@@ -109,8 +109,8 @@ func (k *keeper) planAbandon() {
 	}
 }
 
-// awaitCancellations keeps a release of these locks from overtaking the cancellations of their waiters. A release that
-// knows only a claim id passes nil, which stands for all locks.
+// awaitCancellations keeps a release of these locks from overtaking the cancellations of their waiters. The release of
+// another process's claim passes nil, which stands for all locks.
 func (k *keeper) awaitCancellations(locks []string) {
 	cancelled := k.waiters.toAwait(locks)
 	if len(cancelled) == 0 {

@@ -186,22 +186,57 @@ func TestAReleaseThatKnowsOnlyAClaimIDWaitsForCancellations(t *testing.T) {
 		return false
 	})
 	client := sidelock.New(proxy.URL)
-	for way, release := range map[string]func(*sidelock.Lock) error{
-		"by id":      func(lock *sidelock.Lock) error { return client.Release(lock.ClaimID) },
-		"taken over": (*sidelock.Lock).Release,
+	byID := func(lock *sidelock.Lock) error { return client.Release(lock.ClaimID) }
+	for way, test := range map[string]struct {
+		taker   *sidelock.Client
+		release func(*sidelock.Lock) error
+	}{
+		"own claim":     {client, byID},
+		"foreign claim": {sidelock.New(server.URL), byID},
+		"taken over": {sidelock.New(server.URL), func(lock *sidelock.Lock) error {
+			return must(client.Renew(background, lock.ClaimID, 0)).Release()
+		}},
 	} {
 		request := sidelock.Request{Lock: way, Wait: hour, TTL: hour, Durable: true}
-		holder := must(client.Renew(background, must(client.Lock(background, request)).ClaimID, 0))
+		holder := must(test.taker.Lock(background, request))
 		ctx, cancel := context.WithCancel(background)
 		cancelled := lockAndRelease(ctx, client, request)
 		<-accepted
 		began := time.Now()
 		cancel()
-		must(0, release(holder))
+		must(0, test.release(holder))
 		if took := time.Since(began); took < 200*time.Millisecond {
 			t.Errorf("%s: the release took only %v", way, took)
 		}
 		<-cancelled
+	}
+}
+
+func TestAReleaseByIDOfAKnownClaimDoesNotWaitForTheCancellationsOfOtherLocks(t *testing.T) {
+	server, resume := sidelocktest.Start(t), make(chan struct{})
+	proxy, accepted := reportingAccepts(t, server, func(_ http.ResponseWriter, r *http.Request) bool {
+		if strings.HasPrefix(r.URL.Path, "/v1/clients/") && r.Method == "POST" || r.URL.Query().Has("unused") {
+			<-resume
+		}
+		return false
+	})
+	defer close(resume)
+	client, other := sidelock.New(proxy.URL), sidelock.New(server.URL)
+	busy, free := sidelock.Request{Lock: "busy", Wait: hour, TTL: hour, Durable: true}, sidelock.Request{Lock: "free", Wait: hour, Durable: true}
+	must(other.Lock(background, busy))
+	// On a busy machine, only some releases are quick.
+	for tries, took := 1, time.Hour; took > 200*time.Millisecond; tries++ {
+		if tries > 10 {
+			t.Fatal("each release waits")
+		}
+		takenOver := must(client.Renew(background, must(other.Lock(background, free)).ClaimID, 0))
+		ctx, cancel := context.WithCancel(background)
+		lockAndRelease(ctx, client, busy)
+		<-accepted
+		began := time.Now()
+		cancel()
+		must(0, client.Release(takenOver.ClaimID))
+		took = time.Since(began)
 	}
 }
 

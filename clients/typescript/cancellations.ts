@@ -59,7 +59,8 @@ export class Cancellations {
   pause(locks: string[]): boolean {
     const awaited = this.#last.size ? locks.flatMap((lock) => this.#toAwait(lock) ?? []) : [];
     if (!awaited.length) return false;
-    const pause = whenSettled(awaited).then(() => {
+    // An earlier pause may last longer, because of its other locks.
+    const pause = Promise.all([whenSettled(awaited), this.whenResumed(locks)]).then(() => {
       for (const lock of locks) if (this.#pauses.get(lock) === pause) this.#pauses.delete(lock);
     });
     for (const lock of locks) this.#pauses.set(lock, pause);

@@ -184,6 +184,29 @@ test("a try does not overtake a release by id that waits for the cancellations o
   await Promise.all([release, call]);
 });
 
+test("a try does not overtake a release that waits for the cancellations of its other lock", async (t) => {
+  let refused = "";
+  const { client, seen } = await startProxy(t, {
+    request: ({ url }, response) => (url!.endsWith("/renew") || url === refused) && response.writeHead(503).end(),
+  });
+  const options = { durable: true, ttlMs: 600_000 };
+  const [held, stop] = [await client.lock(["a", "b"], options), new AbortController()];
+  const calls = [];
+  for (const name of ["b", "a"]) {
+    calls.push(assert.rejects(client.lock(name, { waitMs, signal: stop.signal }), { name: "AbortError" }));
+    await until(() => seen.accepted === calls.length);
+  }
+  await client.read("a"); // lets the calls read their 202
+  refused = `/v1/claims/${claimIdOf(seen.claims[2])}?unused=true`;
+  const began = performance.now();
+  stop.abort();
+  const release = held.release();
+  await client.tryLock("b", options);
+  assert.ok(performance.now() - began > 200);
+  refused = "";
+  await Promise.all([release, ...calls]);
+});
+
 test("only one release in a second waits for cancellations while another call wants the lock", async (t) => {
   const { client, seen } = await startProxy(t, slowCancellations());
   const options = { durable: true, ttlMs: 600_000, waitMs, mode: "shared" } as const;

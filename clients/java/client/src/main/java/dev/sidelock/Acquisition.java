@@ -104,7 +104,7 @@ final class Acquisition {
                 Threads.await(takeSlot());
                 Threads.await(connect());
                 send();
-                Threads.await(readResponse());
+                InterruptHook.await(readResponse(), this::cancelWait);
                 lock = receive();
                 if (lock != null) return lock;
                 Thread.sleep(pause.toMillis());

@@ -12,6 +12,8 @@ import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
@@ -142,6 +144,22 @@ class OutcomeTest {
             client.release(own.claimId());
             took = System.nanoTime() - began;
         }
+    }
+
+    @Test void a_release_waits_for_the_cancellation_of_a_thread_that_has_just_been_interrupted() throws Exception {
+        held.release();
+        var own = client.lock(durable);
+        var call = new FutureTask<>(() -> client.lock(durable));
+        var waiter = new Thread(call);
+        waiter.start();
+        await(ACCEPTED, 1);
+        while (waiter.getState() != Thread.State.WAITING) Thread.sleep(5);
+        change = OutcomeTest::slowCancellations;
+        long began = System.nanoTime();
+        waiter.interrupt();
+        own.release();
+        assertTrue(System.nanoTime() - began > Duration.ofMillis(200).toNanos());
+        assertEquals(InterruptedException.class, assertThrows(ExecutionException.class, call::get).getCause().getClass());
     }
 
     private void assertWaitsForCancellation(Runnable release) throws Exception {

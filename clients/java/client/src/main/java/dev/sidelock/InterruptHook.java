@@ -1,0 +1,40 @@
+package dev.sidelock;
+
+import java.io.IOException;
+import java.nio.channels.spi.AbstractInterruptibleChannel;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * Runs an action before {@link Thread#interrupt} returns to its caller, although the interrupted thread may wake much later. This
+ * is a channel because the JDK closes only channels at that moment.
+ */
+final class InterruptHook extends AbstractInterruptibleChannel {
+    private final Runnable action;
+
+    private InterruptHook(Runnable action) { this.action = action; }
+
+    /** As {@link Threads#await(CompletableFuture)}. The action runs once if this throws, in either thread, and must not block. */
+    static void await(CompletableFuture<?> event, Runnable action) throws InterruptedException {
+        if (event.isDone()) return;
+        try {
+            new InterruptHook(action).awaitHooked(event);
+        } catch (IOException closedByInterrupt) {
+            Thread.interrupted();
+            throw new InterruptedException();
+        }
+    }
+
+    private void awaitHooked(CompletableFuture<?> event) throws IOException, InterruptedException {
+        begin();
+        try {
+            Threads.await(event);
+        } catch (InterruptedException interrupted) {
+            close(); // this thread may reach end() before the interrupting one looks for a channel
+            throw interrupted;
+        } finally {
+            end(true);
+        }
+    }
+
+    @Override protected void implCloseChannel() { action.run(); }
+}

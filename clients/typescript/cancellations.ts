@@ -8,7 +8,7 @@ const WANTED_INTERVAL_MS = 1000;
 
 interface Cancellation {
   locks: string[];
-  /** Whether the sidecar has answered the claim's DELETE. */
+  /** Whether the claim's DELETE has succeeded. */
   isDeleted: boolean;
   /** The releases that wait for it. */
   releases: (() => void)[];

@@ -64,6 +64,10 @@ impl PendingOutcomes {
         }
     }
 
+    pub(crate) fn has_waits_on_stream(&self) -> bool {
+        !self.waits.lock().by_claim.is_empty()
+    }
+
     pub(crate) fn count_for(&self, lock: &LockName) -> usize {
         self.waits.lock().counts.get(lock).copied().unwrap_or(0)
     }

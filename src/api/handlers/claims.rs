@@ -328,7 +328,9 @@ pub(crate) async fn release_claim(
     let params = QueryParams::parse(request.uri(), &["client", "unused"])?;
     let is_unused = params.flag("unused")?;
     let client = params.get("client").map(client_id).transpose()?;
-    let binding = client.and_then(|client| state.clients.get(client).ok()?.remove(&id));
+    let client = client.and_then(|client| state.clients.get(client).ok());
+    let may_hand_over = (client.as_ref()).is_some_and(|it| it.outcomes().has_waits_on_stream());
+    let binding = client.and_then(|client| client.remove(&id));
     let is_async = !is_unused && prefers_async(request.headers());
     let mode = match (is_unused, is_async) {
         (true, _) => ReleaseMode::Unused,
@@ -341,6 +343,11 @@ pub(crate) async fn release_claim(
     let answer = state.sidecar.release(&id, mode).await?;
     if let Some(binding) = binding {
         binding.finish();
+    }
+    // Lets the next holder's grant go out first. Otherwise the lock stays unused while the app prepares its next claim: about
+    // 0.2 ms in Python. Nothing relies on this order.
+    if may_hand_over {
+        tokio::task::yield_now().await;
     }
     Ok(match answer {
         ReleaseAnswer::Released => NO_CONTENT.into_response(),

@@ -66,6 +66,28 @@ class _Blocking:
         unset.acquire(timeout=-1 if timeout is None or timeout > threading.TIMEOUT_MAX else max(timeout, 0))
 
 
+class _Waiter:
+    """Its future returns whether it was woken within the timeout. Costs less CPU time than `asyncio.timeout`."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, timeout: float | None) -> None:
+        self._loop = loop
+        self.future: asyncio.Future[bool] = loop.create_future()
+        self._timer = None if timeout is None or timeout == math.inf else loop.call_later(timeout, self.wake, False)
+
+    def wake(self, in_time: bool = True) -> None:
+        if not self.future.done():
+            self.future.set_result(in_time)
+
+    def wake_from_any_thread(self) -> None:
+        if not self.future.done():
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self.wake)
+
+    def close(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+
+
 class _Asyncio:
     """Uses bare sockets, because a transport could not outlive its event loop in the pool."""
 
@@ -81,12 +103,25 @@ class _Asyncio:
     async def receive(self, source: socket.socket, timeout: float | None) -> bytes:
         _set_timeout(source, 0)
         await asyncio.sleep(0)  # else a loop of locks whose answers are there at once would starve other tasks
-        try:
-            return source.recv(READ_BYTES)  # saves a timer
-        except BlockingIOError:
-            pass
-        async with asyncio.timeout(timeout):
-            return await asyncio.get_running_loop().sock_recv(source, READ_BYTES)
+        loop, in_time = asyncio.get_running_loop(), True
+        while True:
+            try:
+                return source.recv(READ_BYTES)
+            except BlockingIOError:
+                if not in_time:
+                    raise TimeoutError from None
+            file, waiter = source.fileno(), _Waiter(loop, timeout)
+            try:
+                loop.add_reader(file, waiter.wake)
+            except NotImplementedError:  # the default loop on Windows
+                waiter.close()
+                async with asyncio.timeout(timeout):
+                    return await loop.sock_recv(source, READ_BYTES)
+            try:
+                in_time = await waiter.future
+            finally:
+                loop.remove_reader(file)
+                waiter.close()
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -105,25 +140,12 @@ class _Asyncio:
         return await asyncio.wrap_future(result) if spawn("connect", work) else blocking()
 
     async def wait(self, latch: Latch, timeout: float | None = None) -> None:
-        loop = asyncio.get_running_loop()
-        waiter: asyncio.Future[None] = loop.create_future()
-
-        def finish() -> None:
-            if not waiter.done():
-                waiter.set_result(None)
-
-        def wake() -> None:
-            if not waiter.done():
-                with contextlib.suppress(RuntimeError):  # the loop is closed
-                    loop.call_soon_threadsafe(finish)
-
-        timer = None if timeout is None or timeout == math.inf else loop.call_later(timeout, finish)
+        waiter = _Waiter(asyncio.get_running_loop(), timeout)
         try:
-            latch.when_set(wake)
-            await waiter
+            latch.when_set(waiter.wake_from_any_thread)
+            await waiter.future
         finally:
-            if timer:
-                timer.cancel()
+            waiter.close()
 
 
 class Interruptible:

@@ -16,18 +16,26 @@ final class InterruptHook extends AbstractInterruptibleChannel {
     /** As {@link Threads#await(CompletableFuture)}. The action runs once if this throws, in either thread, and must not block. */
     static void await(CompletableFuture<?> event, Runnable action) throws InterruptedException {
         if (event.isDone()) return;
+        during(() -> {
+            Threads.await(event);
+            return null;
+        }, action);
+    }
+
+    /** The same for any wait that uses no channel. */
+    static void during(Threads.Call<?> wait, Runnable action) throws InterruptedException {
         try {
-            new InterruptHook(action).awaitHooked(event);
+            new InterruptHook(action).awaitHooked(wait);
         } catch (IOException closedByInterrupt) {
             Thread.interrupted();
             throw new InterruptedException();
         }
     }
 
-    private void awaitHooked(CompletableFuture<?> event) throws IOException, InterruptedException {
+    private void awaitHooked(Threads.Call<?> wait) throws IOException, InterruptedException {
         begin();
         try {
-            Threads.await(event);
+            wait.run();
         } catch (InterruptedException interrupted) {
             close(); // this thread may reach end() before the interrupting one looks for a channel
             throw interrupted;

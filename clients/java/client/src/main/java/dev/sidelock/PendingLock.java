@@ -124,6 +124,7 @@ final class PendingLock {
     /** Waits on this thread, as {@link Client#lock} does. */
     Lock await() throws InterruptedException {
         try {
+            InterruptHook.during(this::awaitResult, acquisition::cancelWait);
             return result.get();
         } catch (InterruptedException interrupted) {
             withdraw(interrupted, acquisition.giveBackWait())
@@ -132,6 +133,15 @@ final class PendingLock {
         } catch (ExecutionException failed) {
             if (failed.getCause() instanceof LockException error) throw error.copy();
             throw new IllegalStateException(failed.getCause());
+        }
+    }
+
+    /** With {@code get}, a {@code ForkJoinPool} replaces its blocked thread. Returns null if the call has failed. */
+    private Lock awaitResult() throws InterruptedException {
+        try {
+            return result.get();
+        } catch (ExecutionException failed) {
+            return null;
         }
     }
 }

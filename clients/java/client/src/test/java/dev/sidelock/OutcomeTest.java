@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.UUID;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
@@ -147,9 +148,17 @@ class OutcomeTest {
     }
 
     @Test void a_release_waits_for_the_cancellation_of_a_thread_that_has_just_been_interrupted() throws Exception {
+        assertReleaseWaitsAfterInterrupt(() -> client.lock(durable));
+    }
+
+    @Test void a_release_waits_for_the_cancellation_of_a_candidate_that_has_just_been_interrupted() throws Exception {
+        assertReleaseWaitsAfterInterrupt(() -> client.election(name).campaign("me"));
+    }
+
+    private void assertReleaseWaitsAfterInterrupt(Callable<Lock> wait) throws Exception {
         held.release();
         var own = client.lock(durable);
-        var call = new FutureTask<>(() -> client.lock(durable));
+        var call = new FutureTask<>(wait);
         var waiter = new Thread(call);
         waiter.start();
         await(ACCEPTED, 1);

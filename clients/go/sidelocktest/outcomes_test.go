@@ -356,7 +356,7 @@ func TestARetiredStreamDeliversTheOutcomeOfADurableClaimAndThenCloses(t *testing
 	server := sidelocktest.Start(t)
 	holder := server.Hold(t, sidelock.Request{Lock: "a"})
 	var hasMoved atomic.Bool
-	var claims atomic.Int32
+	var durablePath atomic.Value
 	accepted, closed := make(chan struct{}, 10), make(chan struct{}, 10)
 	proxy := relay.Start(t, server.URL, func(w http.ResponseWriter, r *http.Request) bool {
 		switch {
@@ -364,9 +364,13 @@ func TestARetiredStreamDeliversTheOutcomeOfADurableClaimAndThenCloses(t *testing
 			context.AfterFunc(r.Context(), func() { closed <- struct{}{} })
 		case r.Method == "PUT" && hasMoved.CompareAndSwap(true, false):
 			return refuse(w, http.StatusNotFound, sidelock.CodeNotFound)
-		case r.Method == "PUT" && claims.Add(1) == 1:
+		case r.Method == "PUT" && durablePath.CompareAndSwap(nil, r.URL.Path):
 			defer close(accepted)
+			// net/http pools a connection before it delivers an empty response, and loses that if the pool is closed just then.
+			w.Header().Set("Connection", "close")
 			return reply(w, forward(server, r))
+		case r.Method == "PUT" && durablePath.Load() == r.URL.Path:
+			t.Error("the durable claim was repeated")
 		}
 		return false
 	})
@@ -378,9 +382,6 @@ func TestARetiredStreamDeliversTheOutcomeOfADurableClaimAndThenCloses(t *testing
 	// This wait outlasts a check of the retired stream.
 	expectError(t, errorOf(server.Client.Lock(background, sidelock.Request{Lock: "a", Wait: 1200 * time.Millisecond})), "wait-timeout")
 	must(0, errors.Join(holder.Release(), <-result))
-	if claims.Load() != 2 {
-		t.Error("the durable claim was repeated")
-	}
 	<-closed
 }
 

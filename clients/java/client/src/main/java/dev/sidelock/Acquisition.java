@@ -103,16 +103,32 @@ final class Acquisition {
             while (true) {
                 Threads.await(takeSlot());
                 Threads.await(connect());
+                if (waitMs > 0 && prefersOutcome()) keeper.watchForInterrupt(this::cancelWait);
                 send();
-                InterruptHook.await(readResponse(), this::cancelWait);
+                awaitOutcome(readResponse());
                 lock = receive();
                 if (lock != null) return lock;
                 Thread.sleep(pause.toMillis());
             }
         } finally {
-            if (lock == null) Threads.await(giveBack(), giveBackWait());
+            if (lock == null) {
+                keeper.stopWatchingForInterrupt();
+                Threads.await(giveBack(), giveBackWait());
+            }
         }
     }
+
+    /** The hook takes over from the keeper, without a gap. */
+    private void awaitOutcome(CompletableFuture<?> event) throws InterruptedException {
+        InterruptHook.during(() -> {
+            if (waitMs > 0) keeper.stopWatchingForInterrupt();
+            Threads.throwIfInterrupted(); // also after a grant, which the keeper may have abandoned
+            Threads.await(event);
+            return null;
+        }, this::cancelWait);
+    }
+
+    private boolean prefersOutcome() { return !omitsStream && stream.sendsOutcomes(); }
 
     /** Begins an attempt. The result completes when {@link #connect} can follow. */
     CompletableFuture<?> takeSlot() {
@@ -153,12 +169,12 @@ final class Acquisition {
         try {
             stream.throwUnlessOpen();
             var path = Sidecar.claimPath(claim.id) + (omitsStream ? "" : "?client=" + stream.clientId());
-            if (!omitsStream && stream.sendsOutcomes()) {
+            if (prefersOutcome()) {
                 var requestId = claim.id + "-" + requests++;
                 outcome = stream.outcomes.expect(requestId);
                 var prefer = "Prefer: stream-outcome=" + requestId + ", claim-connections=" + keeper.sidecar.claims.size + "\r\n";
-                put(path, prefer, Math.min(nanosLeft(), ACCEPT_MAX.toNanos()));
                 mayWaitOnStream = true;
+                put(path, prefer, Math.min(nanosLeft(), ACCEPT_MAX.toNanos()));
             } else {
                 if (waitMs > 0) freeSlot(); // the request blocks, and must not hold up the holder's further claims
                 put(path, "", nanosLeft());
@@ -179,7 +195,7 @@ final class Acquisition {
     CompletableFuture<?> whenAnswered() { return exchange == null ? CompletableFuture.completedFuture(null) : exchange.whenAnswered(); }
 
     /** Gives the connection back. The result completes when {@link #receive} can follow. */
-    CompletableFuture<?> readResponse() throws InterruptedException {
+    CompletableFuture<?> readResponse() {
         try {
             if (exchange != null) answer = exchange.answer();
         } finally {

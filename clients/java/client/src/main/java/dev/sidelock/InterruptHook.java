@@ -2,7 +2,6 @@ package dev.sidelock;
 
 import java.io.IOException;
 import java.nio.channels.spi.AbstractInterruptibleChannel;
-import java.util.concurrent.CompletableFuture;
 
 /**
  * Runs an action before {@link Thread#interrupt} returns to its caller, although the interrupted thread may wake much later. This
@@ -13,16 +12,7 @@ final class InterruptHook extends AbstractInterruptibleChannel {
 
     private InterruptHook(Runnable action) { this.action = action; }
 
-    /** As {@link Threads#await(CompletableFuture)}. The action runs once if this throws, in either thread, and must not block. */
-    static void await(CompletableFuture<?> event, Runnable action) throws InterruptedException {
-        if (event.isDone()) return;
-        during(() -> {
-            Threads.await(event);
-            return null;
-        }, action);
-    }
-
-    /** The same for any wait that uses no channel. */
+    /** The wait must use no channel. The action runs once if this throws, in either thread, and must not block. */
     static void during(Threads.Call<?> wait, Runnable action) throws InterruptedException {
         try {
             new InterruptHook(action).awaitHooked(wait);

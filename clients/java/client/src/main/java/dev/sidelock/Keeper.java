@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -47,6 +48,8 @@ final class Keeper {
     private final Set<String> abandoned = new HashSet<>();
     /** By lock, those of these ids that may still wait for it. No set is empty. */
     private final Map<Object, Set<String>> cancelled = new HashMap<>();
+    /** How to cancel the waits of threads that use a socket, and so can have no {@link InterruptHook}. */
+    private final Map<Thread, Runnable> unhooked = new LinkedHashMap<>();
     /** By lock. */
     private final Map<Object, Demand> demands = new HashMap<>();
     /** The claims that need the stream: also a durable one that waits, and one whose release is on its way. */
@@ -253,6 +256,19 @@ final class Keeper {
         wakeBy(roundAt + Sidecar.RETRY.toNanos()); // steady cancellations share rounds
     }
 
+    /** Until this thread stops that, a release that finds it interrupted cancels its wait. */
+    synchronized void watchForInterrupt(Runnable cancel) { unhooked.put(Thread.currentThread(), cancel); }
+
+    synchronized void stopWatchingForInterrupt() { unhooked.remove(Thread.currentThread()); }
+
+    private void cancelInterruptedWaits() {
+        unhooked.entrySet().removeIf(wait -> {
+            if (!wait.getKey().isInterrupted()) return false;
+            wait.getValue().run();
+            return true;
+        });
+    }
+
     /**
      * A release that overtook a cancellation would give its lock to a caller that has gone. A release that knows only a claim id
      * passes no names, which stands for all locks.
@@ -260,6 +276,7 @@ final class Keeper {
     void awaitCancellations(List<?> names) {
         CompletableFuture<?>[] rounds;
         synchronized (this) {
+            cancelInterruptedWaits();
             if (cancelled.isEmpty()) return;
             rounds = (names.isEmpty() ? cancelled.keySet().stream() : names.stream()).filter(cancelled::containsKey).map(demands::get)
                     .map(demand -> demand == null ? hurryRound() : demand.roundToAwait(this::hurryRound))

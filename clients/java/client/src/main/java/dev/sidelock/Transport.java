@@ -117,7 +117,9 @@ final class Transport {
 
     /** Sends a request once. Each of the headers ends with CRLF. */
     Answer exchange(String method, String path, String headers, String body, long patienceNanos) throws InterruptedException {
-        return send(method, path, headers, body, patienceNanos).answer();
+        var answer = send(method, path, headers, body, patienceNanos).answer();
+        if (!answer.isResponse()) Threads.throwIfInterrupted();
+        return answer;
     }
 
     /** The first half of {@link #exchange}. Read the answer, or abort. */
@@ -157,7 +159,8 @@ final class Transport {
             return CompletableFuture.completedFuture(null);
         }
 
-        Answer answer() throws InterruptedException {
+        /** An interrupt closes the connection, and leaves the thread interrupted. */
+        Answer answer() {
             Answer answer = null;
             if (isPaused) hangUp = TimeLimit.after(REST_MAX.toNanos(), connection::close);
             try {
@@ -175,9 +178,9 @@ final class Transport {
             }
         }
 
-        private Answer failed(Exception error) throws InterruptedException {
-            Threads.throwIfInterrupted();
-            idle.closeAll(); // if one connection has broken, the sidecar has probably closed all
+        private Answer failed(Exception error) {
+            // If one connection has broken, the sidecar has probably closed all.
+            if (!Thread.currentThread().isInterrupted()) idle.closeAll();
             return new Answer(connection.wasConnected() ? NO_ANSWER : NOT_SENT, null, unreachable(error));
         }
 

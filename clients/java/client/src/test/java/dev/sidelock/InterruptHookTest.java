@@ -22,9 +22,16 @@ class InterruptHookTest {
         return waiter;
     }
 
+    private void awaitEvent() throws InterruptedException {
+        InterruptHook.during(() -> {
+            Threads.await(event);
+            return null;
+        }, runs::incrementAndGet);
+    }
+
     /** Returns whether the thread is still interrupted. */
     private boolean awaitInterrupt() {
-        assertThrows(InterruptedException.class, () -> InterruptHook.await(event, runs::incrementAndGet));
+        assertThrows(InterruptedException.class, this::awaitEvent);
         return Thread.interrupted();
     }
 
@@ -46,7 +53,7 @@ class InterruptHookTest {
 
     @Test void an_interrupt_after_the_wait_runs_no_action() throws Exception {
         var call = new FutureTask<>(() -> {
-            InterruptHook.await(event, runs::incrementAndGet);
+            awaitEvent();
             Thread.currentThread().interrupt();
             return null;
         });

@@ -155,6 +155,25 @@ class OutcomeTest {
         assertReleaseWaitsAfterInterrupt(() -> client.election(name).campaign("me"));
     }
 
+    @Test void a_release_waits_for_the_cancellation_of_an_interrupted_thread_that_has_not_read_its_202() throws Exception {
+        held.release();
+        var own = client.lock(durable);
+        change = text -> text.startsWith(ACCEPTED) ? null : slowCancellations(text);
+        var call = new FutureTask<>(() -> client.lock(durable));
+        var waiter = new Thread(call);
+        waiter.start();
+        await(ACCEPTED, 1);
+        // The monitor holds the waiter back, as a busy machine does.
+        synchronized (client.keeper()) {
+            long began = System.nanoTime();
+            waiter.interrupt();
+            own.release();
+            assertTrue(System.nanoTime() - began > Duration.ofMillis(200).toNanos());
+        }
+        assertEquals(InterruptedException.class, assertThrows(ExecutionException.class, call::get).getCause().getClass());
+        other.lock(request).release();
+    }
+
     private void assertReleaseWaitsAfterInterrupt(Callable<Lock> wait) throws Exception {
         held.release();
         var own = client.lock(durable);

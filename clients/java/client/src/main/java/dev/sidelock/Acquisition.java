@@ -105,27 +105,22 @@ final class Acquisition {
                 Threads.await(connect());
                 if (waitMs > 0 && prefersOutcome()) keeper.watchForInterrupt(this::cancelWait);
                 send();
-                awaitOutcome(readResponse());
+                // The hook takes over without a gap. It also throws after a grant, which the keeper may have abandoned.
+                InterruptHook.await(readResponse(), this::cancelWait, this::stopWatching);
                 lock = receive();
                 if (lock != null) return lock;
                 Thread.sleep(pause.toMillis());
             }
         } finally {
             if (lock == null) {
-                keeper.stopWatchingForInterrupt();
+                stopWatching();
                 Threads.await(giveBack(), giveBackWait());
             }
         }
     }
 
-    /** The hook takes over from the keeper, without a gap. */
-    private void awaitOutcome(CompletableFuture<?> event) throws InterruptedException {
-        InterruptHook.during(() -> {
-            if (waitMs > 0) keeper.stopWatchingForInterrupt();
-            Threads.throwIfInterrupted(); // also after a grant, which the keeper may have abandoned
-            Threads.await(event);
-            return null;
-        }, this::cancelWait);
+    private void stopWatching() {
+        if (waitMs > 0) keeper.stopWatchingForInterrupt();
     }
 
     private boolean prefersOutcome() { return !omitsStream && stream.sendsOutcomes(); }

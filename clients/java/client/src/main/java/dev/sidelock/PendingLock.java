@@ -5,6 +5,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.ForkJoinPool;
 import java.util.function.Supplier;
 
 /** Runs an {@link Acquisition} on a few workers. While the claim waits, it occupies none of them. */
@@ -124,7 +125,7 @@ final class PendingLock {
     /** Waits on this thread, as {@link Client#lock} does. */
     Lock await() throws InterruptedException {
         try {
-            InterruptHook.during(this::awaitResult, acquisition::cancelWait);
+            ForkJoinPool.managedBlock(new Wait());
             return result.get();
         } catch (InterruptedException interrupted) {
             withdraw(interrupted, acquisition.giveBackWait())
@@ -136,12 +137,13 @@ final class PendingLock {
         }
     }
 
-    /** With {@code get}, a {@code ForkJoinPool} replaces its blocked thread. Returns null if the call has failed. */
-    private Lock awaitResult() throws InterruptedException {
-        try {
-            return result.get();
-        } catch (ExecutionException failed) {
-            return null;
+    /** As with {@code get}, a {@code ForkJoinPool} replaces its blocked thread. */
+    private final class Wait implements ForkJoinPool.ManagedBlocker {
+        @Override public boolean isReleasable() { return result.isDone(); }
+
+        @Override public boolean block() throws InterruptedException {
+            InterruptHook.await(result, acquisition::cancelWait, () -> {});
+            return true;
         }
     }
 }

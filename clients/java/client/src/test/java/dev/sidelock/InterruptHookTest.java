@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
@@ -22,12 +23,7 @@ class InterruptHookTest {
         return waiter;
     }
 
-    private void awaitEvent() throws InterruptedException {
-        InterruptHook.during(() -> {
-            Threads.await(event);
-            return null;
-        }, runs::incrementAndGet);
-    }
+    private void awaitEvent() throws InterruptedException { InterruptHook.await(event, runs::incrementAndGet, () -> {}); }
 
     /** Returns whether the thread is still interrupted. */
     private boolean awaitInterrupt() {
@@ -49,6 +45,20 @@ class InterruptHookTest {
         Thread.currentThread().interrupt();
         assertFalse(awaitInterrupt());
         assertEquals(1, runs.get());
+    }
+
+    /** The JDK may close the channel after the thread has woken, handled the interrupt and begun its next wait. */
+    @Test void the_late_close_of_a_handled_interrupt_ends_no_wait_and_leaves_a_hook() throws Exception {
+        var call = new FutureTask<>(this::awaitInterrupt);
+        var waiter = beginWait(call);
+        Object first, second;
+        while (!((first = LockSupport.getBlocker(waiter)) instanceof InterruptHook)) Thread.yield();
+        ((InterruptHook) first).close();
+        while (!((second = LockSupport.getBlocker(waiter)) instanceof InterruptHook) || second == first) Thread.yield();
+        assertEquals(0, runs.get());
+        waiter.interrupt();
+        assertEquals(1, runs.get());
+        assertFalse(call.get());
     }
 
     @Test void an_interrupt_after_the_wait_runs_no_action() throws Exception {

@@ -163,6 +163,7 @@ class OutcomeTest {
         var waiter = new Thread(call);
         waiter.start();
         await(ACCEPTED, 1);
+        while (!waiter.getStackTrace()[0].getMethodName().equals("read0")) Thread.sleep(5);
         // The monitor holds the waiter back, as a busy machine does.
         synchronized (client.keeper()) {
             long began = System.nanoTime();

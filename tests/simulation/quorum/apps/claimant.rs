@@ -50,6 +50,8 @@ pub struct Claimant {
     lease: ExpectedLease,
     /// Whether the renewal under way has a value.
     is_publishing: bool,
+    /// Whether the last renewal was so slow that the app reads its claim next.
+    must_read: bool,
     /// Whether the claim must have its last value once it is granted.
     has_value_for_grant: bool,
     /// What may be left of the claim if its request fails.
@@ -88,6 +90,7 @@ impl Claimant {
             give_up_at: plan.patience_us.map_or(NEVER, |it| now + it),
             lease: ExpectedLease::new(&plan.request),
             is_publishing: false,
+            must_read: false,
             has_value_for_grant: false,
             // These are the two exceptions of guarantee 4.
             after_failure: match plan.request.queue || keeps_grant {
@@ -109,6 +112,7 @@ impl Claimant {
             Phase::Queued { .. } if self.renew_at <= now => Some(self.renew(context)),
             Phase::Queued { revision } => Some(self.await_change(context, revision)),
             Phase::Working { until } if until <= now => self.stop_work(context),
+            Phase::Working { .. } if self.must_read => Some(self.read(context)),
             Phase::Working { .. } => Some(self.renew(context)),
             Phase::Releasing => Some(self.release(context)),
             Phase::Ended => None,
@@ -139,6 +143,14 @@ impl Claimant {
         let pod = &mut context.pods[self.pod];
         Call::send(context.now_us, pod, CallerResponse::View, |it, now| {
             it.poll_claim(now, &self.id, Some(revision), LONG_POLL)
+        })
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) -> Call {
+        self.must_read = false;
+        let pod = &mut context.pods[self.pod];
+        Call::send(context.now_us, pod, CallerResponse::View, |it, now| {
+            it.poll_claim(now, &self.id, None, Duration::ZERO)
         })
     }
 
@@ -273,6 +285,9 @@ impl Claimant {
                 self.is_publishing && view.is_durable && (keeps_terms || !is_elsewhere);
             return;
         }
+        let took = Duration::from_micros(now - call.sent_at);
+        self.must_read =
+            self.plan.reads_after_slow_renewal && view.safe_for.is_some_and(|it| took > it / 10);
         if self.is_publishing {
             context.acknowledge_value(self.number);
         }
@@ -316,7 +331,10 @@ impl Claimant {
             _ => self.start_work(context, view),
         };
         self.phase = Phase::Working { until };
-        self.due_at = until.min(self.renew_at);
+        self.due_at = match self.must_read {
+            true => now,
+            false => until.min(self.renew_at),
+        };
         let safe_until = view
             .safe_until
             .filter(|_| view.state == ClaimState::Granted);

@@ -38,6 +38,8 @@ pub struct Plan {
     pub renewal_us: Range<u64>,
     /// Whether the app renews with other leases and values, and through other sidecars.
     pub varies_renewals: bool,
+    /// Whether the app reads its claim after a renewal that took over a tenth of the safe time.
+    pub reads_after_slow_renewal: bool,
     pub binds_stream: bool,
     /// Whether the app verifies its token after the grant and each renewal, as its resource would before a write.
     pub verifies: bool,
@@ -81,6 +83,7 @@ impl Plan {
             work_us: any_scale(rng, 5_000, 5),
             renewal_us: 20_000..600_000,
             varies_renewals: true,
+            reads_after_slow_renewal: false,
             binds_stream: kind == Kind::Session && rng.random_ratio(1, 8),
             verifies: false,
             retries: rng.random_ratio(1, 4),
@@ -156,6 +159,7 @@ impl Plan {
             work_us,
             renewal_us: third..third + 1,
             varies_renewals: false,
+            reads_after_slow_renewal: true,
             binds_stream: false,
             verifies: false,
             retries: false,

@@ -20,8 +20,15 @@ fn respond_with(response: &'static str) -> String {
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.expect("a connection");
-            drop(stream.read(&mut [0; 4096]));
-            drop(stream.write_all(response.as_bytes()));
+            // Otherwise the client could send its next request on a connection that is closing.
+            let response = response.replacen("\r\n", "\r\nconnection: close\r\n", 1);
+            std::thread::spawn(move || {
+                drop(stream.read(&mut [0; 4096]));
+                drop(stream.write_all(response.as_bytes()));
+                // To close with a part of the request unread would reset the connection.
+                drop(stream.shutdown(std::net::Shutdown::Write));
+                drop(std::io::copy(&mut stream, &mut std::io::sink()));
+            });
         }
     });
     url

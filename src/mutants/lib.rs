@@ -339,7 +339,7 @@ mutants! {
     PeerKeysIgnored by "tls a_node_with_an_empty_disk_gets_the_keys_from_its_peers",
     // Slow disks and networks.
     /// Nodes start the next election while the votes of the last one wait for an fsync.
-    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 83",
+    SlowVotesAbandoned by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 117",
     /// A candidate wins before its own vote is durable.
     OwnVoteUnsynced by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 11",
     /// A leader detaches all sessions as soon as its lease has expired.
@@ -363,7 +363,7 @@ mutants! {
     /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.
     SlowClusterUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// The promise for a durable claim lacks the time that its request has waited in the leader's queue.
-    QueueTimeUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
+    QueueTimeUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 75",
     /// A resent request for a durable claim is promised the time in the leader's queue, although its first copy began the lease.
     ResentTakeCredited by "lock_manager the_time_in_the_leaders_queue_counts_unless_a_claim_was_resent",
     // Claims.

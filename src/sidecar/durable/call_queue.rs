@@ -22,15 +22,23 @@ pub const DURABLE_REQUESTS_MAX: usize = 10_000;
 /// connection of the sidecar.
 pub const UPKEEP_REQUESTS_MAX: usize = 30_000;
 
-pub type QueuedCall = PendingRequest<QueryClass, Call>;
+/// Where a call waits until it is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallLane {
+    class: QueryClass,
+    /// Whether its calls always ignore [`StreamRole::query_barrier`].
+    passes_barrier: bool,
+}
+
+pub type QueuedCall = PendingRequest<CallLane, Call>;
 
 #[derive(Debug)]
 pub struct CallQueue {
-    requests: PendingRequests<QueryClass, Call>,
+    requests: PendingRequests<CallLane, Call>,
     counts: [usize; QueryClass::ALL.len()],
     take_count: usize,
     watch_count: usize,
-    /// Whether lookups, on which a renewal may depend, ignore [`StreamRole::query_barrier`]. Renewals themselves always do.
+    /// Whether all lookups ignore [`StreamRole::query_barrier`], because a renewal may depend on them.
     renewals_pass_barrier: bool,
 }
 
@@ -68,8 +76,12 @@ impl CallQueue {
         self.counts[class as usize] += 1;
         self.take_count += usize::from(call.is_take());
         self.watch_count += usize::from(call.is_watch());
+        let lane = CallLane {
+            class,
+            passes_barrier: class == QueryClass::Upkeep || call.is_for_holder,
+        };
         self.requests
-            .insert(caller, class, call, deadline, awaits_quorum);
+            .insert(caller, lane, call, deadline, awaits_quorum);
     }
 
     pub fn of_caller(&self, caller: CallerId) -> Option<&QueuedCall> {
@@ -97,18 +109,21 @@ impl CallQueue {
     }
 
     fn calls_for(&self, stream: StreamRef, role: StreamRole) -> impl Iterator<Item = u64> {
-        let unsent_of = move |class| {
-            let passes = match class {
-                QueryClass::Upkeep => true,
-                QueryClass::Lookup => self.renewals_pass_barrier,
-                QueryClass::Claim | QueryClass::GrantWait | QueryClass::Read => false,
-            };
-
-            let unsent = self.requests.unsent(class);
+        let lanes_of = |class| {
+            [true, false].map(|passes_barrier| CallLane {
+                class,
+                passes_barrier,
+            })
+        };
+        let unsent_of = move |lane: CallLane| {
+            let passes = lane.passes_barrier
+                || (lane.class == QueryClass::Lookup && self.renewals_pass_barrier);
+            let unsent = self.requests.unsent(lane);
             unsent.take_while(move |(_, call)| passes || !role.holds_back(call.caller))
         };
         let classes = QueryClass::ALL.into_iter().filter(move |_| role.is_leader);
         classes
+            .flat_map(lanes_of)
             .flat_map(unsent_of)
             .filter(move |(_, call)| call.refused_by != Some(stream))
             .filter(move |(_, call)| role.is_attached || !call.request.message.needs_session())
@@ -228,7 +243,7 @@ impl CallQueue {
 
     fn finish(&mut self, id: u64) -> Option<QueuedCall> {
         let call = self.requests.remove(id)?;
-        self.counts[call.lane as usize] -= 1;
+        self.counts[call.lane.class as usize] -= 1;
         self.take_count -= usize::from(call.request.is_take());
         self.watch_count -= usize::from(call.request.is_watch());
         Some(call)

@@ -68,6 +68,8 @@ pub struct Call {
     pub purpose: CallPurpose,
     /// Read before the request was sent, so a promise may count from here.
     pub started_at: Instant,
+    /// Whether the call names a claim that certainly holds its locks. The release of another claim cannot change the reply.
+    pub is_for_holder: bool,
 }
 
 impl Call {
@@ -76,6 +78,7 @@ impl Call {
             message,
             purpose,
             started_at: now,
+            is_for_holder: false,
         }
     }
 

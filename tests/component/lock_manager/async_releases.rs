@@ -3,11 +3,13 @@
 use sidelock_queries::ListedQuery;
 use sidelock_queries::locks::GetLock;
 use sidelock_sidecar::cluster_client::frame::RenewalOutcome;
-use sidelock_sidecar::service::{ClaimRequest, Consistency, ReleaseAnswer};
+use sidelock_sidecar::service::{Consistency, ReleaseAnswer};
 use sidelock_table::command::Operation;
 use sidelock_table::id::{LockName, RenewalNumber};
 use sidelock_table::reply::PreviousState;
+use sidelock_wire::convert::durable::DurableRequest;
 
+use crate::durable::{durable, granted, respond, sent};
 use crate::test_bench::{Bench, id, ms, request};
 
 fn take_and_release(bench: &mut Bench, claim: &str, token: u64) {
@@ -39,11 +41,7 @@ fn later_requests_stay_behind_a_release_that_does_not_wait() {
     let mut bench = Bench::open();
     take_and_release(&mut bench, "first", 1);
     bench.claim_later("second", request("a"));
-    let durable = ClaimRequest {
-        is_durable: true,
-        ..request("a")
-    };
-    bench.claim_later("third", durable);
+    bench.claim_later("third", durable(request("a")));
     read(&mut bench, Consistency::Linearizable);
     assert_eq!(sent_requests(&mut bench), 0);
     assert!(matches!(
@@ -54,6 +52,27 @@ fn later_requests_stay_behind_a_release_that_does_not_wait() {
     assert_eq!(sent_requests(&mut bench), 1, "a cached read may be stale");
     bench.applied_release(PreviousState::Held);
     assert_eq!(sent_requests(&mut bench), 2);
+}
+
+#[test]
+fn only_the_read_of_a_durable_holder_passes_a_release() {
+    let mut bench = Bench::open();
+    bench.claim_later("holder", durable(request("b")));
+    let (call, DurableRequest::Take(take)) = sent(&mut bench) else {
+        panic!("expected the request for a claim");
+    };
+    respond(&mut bench, call, Ok(granted(*take, 0)));
+    take_and_release(&mut bench, "first", 1);
+    for claim in ["waiter", "holder"] {
+        bench.step(|manager, now| manager.poll_claim(now, &id(claim), None, ms(0)));
+    }
+    let read_id = |bench: &mut Bench| match sent(bench) {
+        (_, DurableRequest::Get { id, .. }) => id,
+        other => panic!("expected the read of a claim, not {other:?}"),
+    };
+    assert_eq!(read_id(&mut bench), id("holder"));
+    bench.applied_release(PreviousState::Held);
+    assert_eq!(read_id(&mut bench), id("waiter"));
 }
 
 #[test]

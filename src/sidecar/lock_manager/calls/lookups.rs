@@ -8,7 +8,8 @@ use crate::claims::endings::{Ending, state_after};
 use crate::claims::reports::{
     is_cancelled, is_unconfirmed, reported_claim, reported_event, shows_terms,
 };
-use crate::durable::calls::{Access, CallPurpose, CallResult, LONG_POLL, get_request};
+use crate::cluster_client::frame::CallRequest;
+use crate::durable::calls::{Access, Call, CallPurpose, CallResult, LONG_POLL, get_request};
 use crate::ids::{CallerId, ClaimKey};
 use crate::lock_manager::responses::{CallerResponse, Completion, ReleaseResult, ViewResult};
 use crate::lock_manager::step::Step;
@@ -97,8 +98,14 @@ impl Step<'_> {
         if let Some(key) = self.claims.key_of(id) {
             self.claims.attend(self.now, key);
         }
+        let purpose = CallPurpose::Access(id.clone(), access);
+        let promise = self.promises.last(id);
+        let call = Call {
+            is_for_holder: promise.is_some_and(|it| it.safe_until > self.now),
+            ..Call::new(self.now, CallRequest::Durable(request), purpose)
+        };
         let caller = self.responses.new_caller();
-        self.call_cluster(caller, request, CallPurpose::Access(id.clone(), access));
+        self.start_call(caller, call);
         Completion::Pending(caller)
     }
 

@@ -363,7 +363,7 @@ mutants! {
     /// Sidecars do not learn that the cluster is slow, and take it for one without a quorum.
     SlowClusterUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures",
     /// The promise for a durable claim lacks the time that its request has waited in the leader's queue.
-    QueueTimeUnreported by "quorum a_holder_that_renews_keeps_its_lock_in_gray_failures 75",
+    QueueTimeUnreported by "service a_reply_reports_the_time_in_the_leaders_queue",
     /// A resent request for a durable claim is promised the time in the leader's queue, although its first copy began the lease.
     ResentTakeCredited by "lock_manager the_time_in_the_leaders_queue_counts_unless_a_claim_was_resent",
     // Claims.

@@ -425,3 +425,34 @@ fn an_id_that_a_forbidden_claim_has_used_up_is_a_conflict() {
     let step = leader.plan(now, &table, &shop, &mut call, applied);
     assert!(matches!(step, Step::Reply(DurableReply::Conflict)));
 }
+
+#[test]
+fn a_reply_reports_the_time_in_the_leaders_queue() {
+    let (mut table, session) = table_with_session(NEWEST);
+    let (mut leader, caller) = (Leader::default(), caller(Some(session), MayClaim("")));
+    let (mut take, now) = (take("a"), Instant::default());
+    take.session = session;
+    let renewal = DurableRequest::Renew {
+        id: take.id().clone(),
+        ttl_ms: 0,
+        value: None,
+        is_confirmation: false,
+    };
+    for (index, request) in [(3, DurableRequest::Take(take)), (4, renewal)] {
+        let mut call = Call::new(now, request);
+        let command = match leader.plan(now, &table, &caller, &mut call, Progress::Arrived) {
+            Step::Propose(Proposal::Command(command)) => command,
+            Step::Propose(Proposal::LeaseRenewal(it, _)) => Command::RenewLeases(vec![it]),
+            _ => panic!("entry {index} is not proposed"),
+        };
+        let (reply, effects) = table.apply(index, &command);
+        leader.on_applied(now, &table, &effects, None);
+        let applied = Progress::Applied(reply, ms(1_500));
+        match leader.plan(now, &table, &caller, &mut call, applied) {
+            Step::Reply(DurableReply::Found(view) | DurableReply::Renewed(view)) => {
+                assert_eq!(view.queued_ms, 1_500, "entry {index}");
+            }
+            _ => panic!("the request of entry {index} has failed"),
+        }
+    }
+}

@@ -78,7 +78,7 @@ impl CallQueue {
         self.watch_count += usize::from(call.is_watch());
         let lane = CallLane {
             class,
-            passes_barrier: class == QueryClass::Upkeep || call.is_for_holder,
+            passes_barrier: class == QueryClass::Upkeep || call.completes_renewal,
         };
         self.requests
             .insert(caller, lane, call, deadline, awaits_quorum);

@@ -68,8 +68,8 @@ pub struct Call {
     pub purpose: CallPurpose,
     /// Read before the request was sent, so a promise may count from here.
     pub started_at: Instant,
-    /// Whether the call names a claim that certainly holds its locks. The release of another claim cannot change the reply.
-    pub is_for_holder: bool,
+    /// Whether a holder reads its claim after a slow renewal. Its deadline could pass while the read waits for a commit.
+    pub completes_renewal: bool,
 }
 
 impl Call {
@@ -78,7 +78,7 @@ impl Call {
             message,
             purpose,
             started_at: now,
-            is_for_holder: false,
+            completes_renewal: false,
         }
     }
 

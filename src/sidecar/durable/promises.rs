@@ -18,6 +18,8 @@ const PROMISES_MAX: usize = 100_000;
 const BUDGET_DIVISOR: usize = 3;
 const PROMISE_BYTES: usize = 640;
 const LOCK_BYTES: usize = 64;
+/// The client protocol asks an app to read its claim after a renewal that took more than this part of the safe time.
+const SLOW_RENEWAL_DIVISOR: u32 = 10;
 
 /// The result of the last renewal that this sidecar has sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,9 +30,15 @@ pub struct Promise {
     pub safe_until: Instant,
     /// The lease ends at this time, or a little later.
     pub expires_at: Instant,
+    was_slow: bool,
 }
 
 impl Promise {
+    /// Whether the app needs a read for its deadline: counted from its request, that deadline is much too early.
+    pub fn needs_read(&self, now: Instant) -> bool {
+        self.was_slow && self.safe_until > now
+    }
+
     fn bytes(&self) -> usize {
         let names = self
             .claim
@@ -80,7 +88,7 @@ impl Promises {
     }
 
     /// The cluster has renewed a claim. `sent` must be read before the request is sent.
-    pub fn record(&mut self, id: &ClaimId, claim: DurableView, sent: Instant) {
+    pub fn record(&mut self, now: Instant, id: &ClaimId, claim: DurableView, sent: Instant) {
         // The leader's clock has measured both times, so the margin applies to their sum.
         let ttl = Duration::from_millis(u64::from(claim.queued_ms) + u64::from(claim.ttl_ms));
         let newest = self.by_id.get(id).map(|known| known.claim.number);
@@ -88,9 +96,11 @@ impl Promises {
             return; // the reply to an earlier renewal came late
         }
         self.forget(id);
+        let safe_until = safe_deadline(sent, ttl, self.margin);
         let promise = Promise {
-            safe_until: safe_deadline(sent, ttl, self.margin),
+            safe_until,
             expires_at: sent + ttl,
+            was_slow: now.since(sent) > safe_until.since(now) / SLOW_RENEWAL_DIVISOR,
             // No response to an app has these.
             claim: DurableView {
                 metadata: BTreeMap::new(),
@@ -209,11 +219,11 @@ mod tests {
     #[test]
     fn a_promise_counts_from_the_sending_and_only_for_the_last_renewal() {
         let mut promises = Promises::new(&MemoryBudget::default(), MARGIN);
-        promises.record(&id("a"), renewed(2, 10_000), at(1_000));
+        promises.record(at(1_000), &id("a"), renewed(2, 10_000), at(1_000));
         let promise = promises.of(&id("a"), RenewalNumber(2)).expect("known");
         assert_eq!(promise.safe_until, at(1_000 + 9_900 - 100));
         assert_eq!(promises.of(&id("a"), RenewalNumber(3)), None);
-        promises.record(&id("a"), renewed(1, 60_000), at(500));
+        promises.record(at(500), &id("a"), renewed(1, 60_000), at(500));
         assert!(promises.of(&id("a"), RenewalNumber(2)).is_some());
     }
 
@@ -226,7 +236,7 @@ mod tests {
             (2, Some(1), false),
             (2, None, false),
         ] {
-            promises.record(&id("a"), renewed(number, 1_000), at(0));
+            promises.record(at(0), &id("a"), renewed(number, 1_000), at(0));
             promises.withdraw(&id("a"), attempt);
             assert_eq!(
                 promises.last(&id("a")).is_some(),
@@ -240,9 +250,9 @@ mod tests {
     #[test]
     fn promises_that_have_ended_are_forgotten() {
         let mut promises = Promises::new(&MemoryBudget::default(), MARGIN);
-        promises.record(&id("a"), renewed(1, 1_000), at(0));
-        promises.record(&id("b"), renewed(1, 5_000), at(0));
-        promises.record(&id("c"), renewed(1, 5_000), at(1_000));
+        promises.record(at(0), &id("a"), renewed(1, 1_000), at(0));
+        promises.record(at(0), &id("b"), renewed(1, 5_000), at(0));
+        promises.record(at(1_000), &id("c"), renewed(1, 5_000), at(1_000));
         assert_eq!(promises.last(&id("a")), None);
         assert!(promises.last(&id("b")).is_some());
     }

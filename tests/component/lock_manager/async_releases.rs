@@ -3,6 +3,7 @@
 use sidelock_queries::ListedQuery;
 use sidelock_queries::locks::GetLock;
 use sidelock_sidecar::cluster_client::frame::RenewalOutcome;
+use sidelock_sidecar::durable::calls::get_request;
 use sidelock_sidecar::service::{Consistency, ReleaseAnswer};
 use sidelock_table::command::Operation;
 use sidelock_table::id::{LockName, RenewalNumber};
@@ -55,24 +56,23 @@ fn later_requests_stay_behind_a_release_that_does_not_wait() {
 }
 
 #[test]
-fn only_the_read_of_a_durable_holder_passes_a_release() {
+fn only_the_read_after_a_slow_renewal_passes_a_release() {
     let mut bench = Bench::open();
-    bench.claim_later("holder", durable(request("b")));
-    let (call, DurableRequest::Take(take)) = sent(&mut bench) else {
-        panic!("expected the request for a claim");
-    };
-    respond(&mut bench, call, Ok(granted(*take, 0)));
+    for (claim, commit_ms) in [("slow", 1_500), ("quick", 100)] {
+        bench.claim_later(claim, durable(request(claim)));
+        let (call, DurableRequest::Take(take)) = sent(&mut bench) else {
+            panic!("expected the request for a claim");
+        };
+        bench.pass(commit_ms);
+        respond(&mut bench, call, Ok(granted(*take, 0)));
+    }
     take_and_release(&mut bench, "first", 1);
-    for claim in ["waiter", "holder"] {
+    for claim in ["unknown", "quick", "slow"] {
         bench.step(|manager, now| manager.poll_claim(now, &id(claim), None, ms(0)));
     }
-    let read_id = |bench: &mut Bench| match sent(bench) {
-        (_, DurableRequest::Get { id, .. }) => id,
-        other => panic!("expected the read of a claim, not {other:?}"),
-    };
-    assert_eq!(read_id(&mut bench), id("holder"));
+    assert_eq!(sent(&mut bench).1, get_request(&id("slow"), None, ms(0)));
     bench.applied_release(PreviousState::Held);
-    assert_eq!(read_id(&mut bench), id("waiter"));
+    assert_eq!(sent_requests(&mut bench), 2);
 }
 
 #[test]

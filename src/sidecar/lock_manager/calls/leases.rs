@@ -197,7 +197,7 @@ impl Step<'_> {
             // An operator has broken the lock before the grant was confirmed.
             (None, Some(_)) if !is_confirmed => return self.cancel_claim(key, ClaimReason::Broken),
             (None, Some(_)) => {}
-            (Some(sent), _) => self.promises.record(&id, report.clone(), sent),
+            (Some(sent), _) => self.promises.record(self.now, &id, report.clone(), sent),
         }
         self.give_backs.dismiss(&id);
         self.moving_claims.forget_slot(key);

@@ -98,10 +98,12 @@ impl Step<'_> {
         if let Some(key) = self.claims.key_of(id) {
             self.claims.attend(self.now, key);
         }
-        let purpose = CallPurpose::Access(id.clone(), access);
         let promise = self.promises.last(id);
+        let completes_renewal = access == Access::Read { after: None }
+            && promise.is_some_and(|it| it.needs_read(self.now));
+        let purpose = CallPurpose::Access(id.clone(), access);
         let call = Call {
-            is_for_holder: promise.is_some_and(|it| it.safe_until > self.now),
+            completes_renewal,
             ..Call::new(self.now, CallRequest::Durable(request), purpose)
         };
         let caller = self.responses.new_caller();
@@ -117,7 +119,7 @@ impl Step<'_> {
         let is_holding = matches!(report.stage, DurableStage::Holding { .. });
         let is_in_use = report.grant_stage() == GrantStage::InUse;
         if matches!(result, Ok(DurableReply::Renewed(_))) && is_holding && is_in_use {
-            self.promises.record(id, report.clone(), sent);
+            self.promises.record(self.now, id, report.clone(), sent);
         }
         self.promises.compare(id, report);
         if let Some(key) = self.claims.key_of(id) {

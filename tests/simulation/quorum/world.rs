@@ -315,6 +315,7 @@ impl World {
         if self.checks_progress && self.steps.is_multiple_of(PROGRESS_EVERY) {
             self.check_progress();
         }
+        self.observe_policies();
         if self.steps.is_multiple_of(COMPARE_EVERY) {
             self.compare_tables();
             self.check_policies();
@@ -363,14 +364,19 @@ impl World {
             .add("unblocked_waiters", self.unblocked_waiters.count());
     }
 
+    fn observe_policies(&mut self) {
+        let mut check = std::mem::take(&mut self.policy_check);
+        self.newest_table(|table| check.observe(self.now_us, table));
+        self.policy_check = check;
+    }
+
     fn check_policies(&mut self) {
-        let (now, mut check) = (self.now_us, std::mem::take(&mut self.policy_check));
+        let (now, check) = (self.now_us, &self.policy_check);
         let checked =
             self.newest_table(|table| check.run(now, table, &self.pods, &self.connections));
         let checked = checked.unwrap_or(Ok(0));
         let pods = checked.unwrap_or_else(|broken| panic!("at {now}: {broken}"));
         self.coverage.add("policies_checked", pods);
-        self.policy_check = check;
     }
 
     /// The safe times in the model rest on the clocks of the sidecars.

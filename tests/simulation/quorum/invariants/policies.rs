@@ -19,20 +19,24 @@ pub struct PolicyCheck {
 }
 
 impl PolicyCheck {
-    /// Returns the number of pods that were checked.
-    pub fn run(
-        &mut self,
-        now: u64,
-        table: &Table,
-        pods: &[Pod],
-        connections: &Connections,
-    ) -> Result<u64, String> {
+    /// Call this in each step. Otherwise it misses a change that is soon undone, which the pods do see.
+    pub fn observe(&mut self, now: u64, table: &Table) {
         if !table.policies().eq(&self.policies) {
             let policies = table
                 .policies()
                 .map(|(prefix, it)| (prefix.clone(), it.clone()));
             (self.policies, self.since) = (policies.collect(), now);
         }
+    }
+
+    /// Returns the number of pods that were checked.
+    pub fn run(
+        &self,
+        now: u64,
+        table: &Table,
+        pods: &[Pod],
+        connections: &Connections,
+    ) -> Result<u64, String> {
         let is_due = |pod: &&Pod| {
             self.since > 0
                 && self.since.max(connections.served_since(pod.number)) + APPLIED_WITHIN_US < now

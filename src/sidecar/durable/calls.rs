@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cluster_client::frame::CallRequest;
 use crate::ids::ClaimKey;
 use crate::service::{TraceContext, Unavailable};
+use crate::session::quorum::for_third_fsync;
 use sidelock_platform::clock::Instant;
 use sidelock_table::command::Transaction;
 use sidelock_table::duration::millis_u32;
@@ -100,9 +101,23 @@ impl Call {
         }
     }
 
+    /// How long the call waits for a cluster that has not reported itself as slow.
+    pub fn timeout(&self, no_quorum_after: Duration) -> Duration {
+        match self.purpose {
+            CallPurpose::Access(_, Access::Renew { .. }) => renewal_timeout(no_quorum_after),
+            _ => self.message.wait() + no_quorum_after,
+        }
+    }
+
     pub fn is_watch(&self) -> bool {
         matches!(self.purpose, CallPurpose::Lease(_, LeaseStep::Watch))
     }
+}
+
+/// An app's renewal waits longer than other calls, because a second attempt would come too late. The loss of the quorum ends it
+/// earlier.
+pub fn renewal_timeout(no_quorum_after: Duration) -> Duration {
+    no_quorum_after + for_third_fsync(no_quorum_after)
 }
 
 /// Reads a claim. With `after`, the leader waits for a greater revision.

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use super::driver::Driver;
 use crate::cluster_client::connection::StreamHost;
 use crate::cluster_client::frame::{CallReply, CallRequest};
+use crate::durable::calls::renewal_timeout;
 use crate::lock_manager::responses::{
     ClaimResult, Completion, EventsResult, KeysResult, ReadAnswer, ReleaseResult, ViewResult,
 };
@@ -202,7 +203,12 @@ impl Driver {
         let unknown = |error: Unavailable| error.with_unknown_outcome(Some(id.clone()));
         let renew =
             |manager: &mut LockManager, now| manager.renew_by_id(now, id, ttl, value.clone());
-        let bound = || Some(self.no_quorum_after);
+        // A claim of the session waits only if it publishes a value.
+        let is_in_session = || self.step(|manager, now| manager.is_in_session(now, id));
+        let bound = || match value.is_some() && is_in_session() {
+            true => Some(self.no_quorum_after),
+            false => Some(renewal_timeout(self.no_quorum_after)),
+        };
         let renewed = self.ask_within(None, bound, renew).await;
         // Without a response, the lease is renewed, but the value may not be published.
         let outage = || unknown(self.step(|manager, _| manager.unavailable_error()));

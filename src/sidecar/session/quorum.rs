@@ -6,6 +6,12 @@ use crate::cluster_client::frame::{LeaderStatus, Slowness};
 use crate::service::{ModeStatus, SidecarMode};
 use sidelock_platform::clock::Instant;
 
+/// What a third slow fsync adds to a timeout that has the time for two. Entries that overlap when the disks slow down can need two
+/// fsyncs, and the next entry then needs a third.
+pub fn for_third_fsync(timeout: Duration) -> Duration {
+    timeout / 3
+}
+
 /// The state of the quorum. Silence alone means nothing. The sidecar suspects a loss while a request that needs a
 /// quorum is not answered, or while there is no leader. After a timeout, the quorum counts as lost.
 #[derive(Debug)]
@@ -114,9 +120,8 @@ impl QuorumMonitor {
         if self.loss_reported {
             return None;
         }
-        // Entries that overlap when the disks slow down can need two fsyncs, and the next one then needs a third.
-        let for_third_fsync = self.extension() / 3;
-        Some(self.suspected_since? + self.timeout + self.extension() + for_third_fsync)
+        let extension = self.extension() + for_third_fsync(self.extension());
+        Some(self.suspected_since? + self.timeout + extension)
     }
 
     /// The mode of the sidecar.

@@ -117,6 +117,25 @@ fn a_slow_cluster_gets_twice_the_time_and_is_then_named() {
 }
 
 #[test]
+fn a_durable_renewal_waits_until_the_quorum_counts_as_lost() {
+    for (slowness, timeout_ms) in [(None, 3_000), (Some(Slowness::Disk(1)), 7_000)] {
+        let mut bench = Bench::open();
+        let renewal = bench.step(|manager, now| manager.renew_by_id(now, &id("c"), None, None));
+        let Completion::Pending(caller) = renewal else {
+            panic!("the cluster must renew the claim");
+        };
+        bench.send();
+        bench.pass(1_000);
+        bench.slow_leader(true, slowness);
+        bench.pass(timeout_ms - 1_001);
+        assert!(bench.response_to(caller).is_none(), "{slowness:?}");
+        bench.pass(1);
+        assert!(bench.response_to(caller).is_some(), "{slowness:?}");
+        assert_eq!(mode(&mut bench), SidecarMode::ReadOnly);
+    }
+}
+
+#[test]
 fn an_election_with_a_slow_disk_gets_the_time_for_three_fsyncs() {
     let mut bench = Bench::open();
     bench.slow_leader(true, Some(Slowness::SpareDisk(1)));

@@ -37,7 +37,7 @@ impl Step<'_> {
         } else if !self.calls.has_room_for(&call, self.has_room_for_read()) {
             self.errors.overloaded(self.session)
         } else {
-            let deadline = self.now + call.message.wait() + self.session.no_quorum_after();
+            let deadline = self.now + call.timeout(self.session.no_quorum_after());
             self.calls.start(caller, call, deadline);
             self.session.set_durable_requests(self.calls.take_count());
             return self.expect_response();

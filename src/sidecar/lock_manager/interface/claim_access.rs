@@ -210,7 +210,7 @@ impl LockManager {
         !(claim.is_placeholder() || claim.is_durable() && is_free)
     }
 
-    pub(super) fn is_in_session(&mut self, now: Instant, id: &ClaimId) -> bool {
+    pub(crate) fn is_in_session(&mut self, now: Instant, id: &ClaimId) -> bool {
         let is_own = |claim: &Claim| !claim.is_durable() && !claim.is_placeholder();
         let key = self.find_claim(now, id);
         key.is_some_and(|key| self.claims.is(key, is_own))

@@ -17,6 +17,8 @@ const WORKING_MAX: Duration = Duration::from_secs(3);
 pub struct VoterHealth {
     pub voter_sets: Vec<BTreeSet<u64>>,
     pub reports: BTreeMap<u64, MemberReport>,
+    /// Whether this node leads, and has been without a quorum in its term.
+    pub has_lost_quorum: bool,
 }
 
 /// Chooses one estimate of a delay.
@@ -25,15 +27,19 @@ const LOW: Estimate = |delay| delay.low;
 const HIGH: Estimate = |delay| delay.high;
 
 impl VoterHealth {
-    /// Whether a voter would be a clearly better leader. One that has just handed over must wait, unless the leader does not
-    /// work at all.
+    /// Whether a voter would be a clearly better leader, and may take over.
     pub fn should_replace(&self, leader: u64, voter: u64) -> bool {
         if mutants::is_active(Mutant::LimpingLeaderStays) {
             return false;
         }
-        let is_hopeless = self.is_hopeless(leader);
-        let is_willing = |it: &MemberReport| it.is_measured && (is_hopeless || !it.has_handed_over);
-        self.reports.get(&voter).is_some_and(is_willing) && self.is_clearly_worse(leader, voter)
+        self.may_replace(leader, voter) && self.is_clearly_worse(leader, voter)
+    }
+
+    /// A voter that has just handed over must wait, unless the leader does not work at all, or has lost its quorum since.
+    pub fn may_replace(&self, leader: u64, voter: u64) -> bool {
+        let is_urgent = self.has_lost_quorum || self.is_hopeless(leader);
+        let is_willing = |it: &MemberReport| it.is_measured && (is_urgent || !it.has_handed_over);
+        self.reports.get(&voter).is_some_and(is_willing)
     }
 
     /// Whether a leader does not work at all.
@@ -132,6 +138,7 @@ mod tests {
         VoterHealth {
             voter_sets,
             reports,
+            has_lost_quorum: false,
         }
     }
 

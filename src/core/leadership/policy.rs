@@ -22,7 +22,7 @@ use sidelock_wire::v1;
 
 /// A node with fewer missing entries counts as caught up. It receives them during a transfer or a membership change.
 const CAUGHT_UP_LAG_MAX: u64 = 1_000;
-/// After it was too slow, a node takes the leadership back for this time only from a leader that does not work at all.
+/// After it was too slow, a node takes the leadership back for this time only from a leader that fails to serve.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 /// A preferred node must be fit for this time, so that the leadership does not go back and forth with an unsteady one.
 const PREFERRED_AFTER: Duration = Duration::from_secs(15);
@@ -111,6 +111,8 @@ pub struct LeadershipPolicy {
     serving_since: Option<Instant>,
     /// Since when a preferred voter could have taken over.
     preferred_since: Option<Instant>,
+    /// When this node, in this term, first held back a transfer to a voter that limps too.
+    hesitated_at: Option<Instant>,
     next_transfer: Instant,
     /// When this node last handed over because it was slow, and to which voter.
     limped: Option<(Instant, u64)>,
@@ -134,6 +136,7 @@ impl LeadershipPolicy {
             patience_ends: now + config.timings.call_timeout(),
             serving_since: None,
             preferred_since: None,
+            hesitated_at: None,
             next_transfer: now,
             limped: None,
         }
@@ -172,6 +175,7 @@ impl LeadershipPolicy {
         self.health = VoterHealth {
             voter_sets: self.node.voter_sets.clone(),
             reports: reports.map(|(id, it)| (id, it.clone())).collect(),
+            ..self.health
         };
         // Without a quorum that answers, a commit is not slow but impossible.
         let answers = |id| self.peers.latest_excess(id) < Some(SLOW_COMMIT / 2);
@@ -206,6 +210,7 @@ impl LeadershipPolicy {
         let (node, own_id) = (&self.node, self.config.own_id);
         if node.term != before.term {
             (self.term_began, self.serving_since) = (now, None);
+            (self.hesitated_at, self.health.has_lost_quorum) = (None, false);
             self.needs_new_answers |= self.config.controls_access;
         }
         // A node that already stands does not wait again. The fixed wait would hide Raft's random timeout, so two such nodes
@@ -216,6 +221,7 @@ impl LeadershipPolicy {
         if node.is_serving {
             self.serving_since.get_or_insert(now);
         }
+        self.health.has_lost_quorum |= self.serving_since.is_some() && node.leader.is_none();
         let others = node.lags.keys().copied().filter(|id| *id != own_id);
         self.peers.set_members(others);
         self.own_report = MemberReport {
@@ -305,7 +311,7 @@ impl LeadershipPolicy {
         Some((best.id, TransferReason::Settings))
     }
 
-    fn faster_successor(&self, now: Instant) -> Option<(u64, TransferReason)> {
+    fn faster_successor(&mut self, now: Instant) -> Option<(u64, TransferReason)> {
         // Older samples can be of the time in which this node was down.
         let since = self.serving_since.filter(|_| self.node.is_serving);
         since.filter(|at| now >= *at + POLL_WINDOW)?;
@@ -313,10 +319,16 @@ impl LeadershipPolicy {
         // A transfer to a voter that is far behind fails, and stops the service for seconds. But a leader that does not work
         // may not know how far its followers are, and has nothing to lose.
         let is_ready = |it: &Candidate| it.can_win || health.is_hopeless(own_id);
-        let candidates = self.candidates().filter(|it| it.can_lead && is_ready(it));
-        let faster = candidates.filter(|it| health.should_replace(own_id, it.id));
+        let candidates = || self.candidates().filter(|it| it.can_lead && is_ready(it));
+        let faster = candidates().filter(|it| health.should_replace(own_id, it.id));
         let (delay, disk) = (health.delay_as_leader(own_id), health.disk(own_id).low);
         let best = ranking::best(faster)?;
+        // A voter that has just recovered qualifies within a window. One that limps would cost a second election.
+        let is_sound = |it: Candidate| it.delay < LIMPING_MIN && health.may_replace(own_id, it.id);
+        let awaits_better = best.delay >= LIMPING_MIN && candidates().any(is_sound);
+        if awaits_better && now < *self.hesitated_at.get_or_insert(now) + POLL_WINDOW {
+            return None;
+        }
         Some((best.id, TransferReason::Limping(delay, disk)))
     }
 

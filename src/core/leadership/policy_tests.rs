@@ -212,6 +212,42 @@ fn a_leader_that_does_not_work_waits_for_no_successor() {
     assert!(matches!(transfer, Some((2, TransferReason::Limping(..)))));
 }
 
+/// Node 2 limps less than the leader. The disk of node 3 is fast, but has recent slow samples.
+fn with_limping_successor() -> Bench {
+    let mut bench = Bench::new();
+    bench.round_trip = Duration::from_millis(1_100);
+    (4..=5).for_each(|id| bench.report(id).can_lead = false);
+    bench.report(2).can_lead = false;
+    bench.slow_disk(2, 200);
+    bench.report(3).disk.high = Duration::from_secs(5);
+    assert_eq!(bench.run(20).transfer, None);
+    bench.report(2).can_lead = true;
+    bench
+}
+
+#[test]
+fn a_successor_that_limps_too_waits_one_window_for_a_voter_that_has_recovered() {
+    let successor = |bench: &mut Bench, polls| bench.run(polls).transfer.map(|(id, _)| id);
+    let mut bench = with_limping_successor();
+    assert_eq!(successor(&mut bench, 2), None);
+    bench.slow_disk(3, 5);
+    assert_eq!(successor(&mut bench, 2), Some(3));
+    assert_eq!(successor(&mut with_limping_successor(), 5), Some(2));
+}
+
+#[test]
+fn a_slow_leader_that_has_lost_its_quorum_hands_back_to_its_predecessor() {
+    let mut bench = Bench::new();
+    bench.round_trip = Duration::from_millis(300);
+    (3..=5).for_each(|id| bench.report(id).can_lead = false);
+    bench.report(2).has_handed_over = true;
+    assert_eq!(bench.run(20).transfer, None);
+    (bench.node.leader, bench.node.is_serving) = (None, false);
+    assert_eq!(bench.run(1).transfer, None);
+    (bench.node.leader, bench.node.is_serving) = (Some(1), true);
+    assert_eq!(bench.run(1).transfer.map(|(id, _)| id), Some(2));
+}
+
 #[test]
 fn a_slow_leader_stands_again_at_once_if_its_successor_is_down() {
     let mut bench = Bench::new();

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	answerMax          = 5 * time.Second       // for a request that waits for no lock; the sidecar holds none back for longer than 3 s
+	answerMax          = 5 * time.Second       // for a request that waits for no lock; with fast disks, the sidecar holds none back for over 3 s
 	retryEvery         = 50 * time.Millisecond // between two requests about one claim, at least
 	idleConnectionsMax = 64
 	lineBytesMax       = 16 << 20 // an event of a lock with many holders and a full queue is far below

@@ -12,7 +12,7 @@ import { endedTestServers } from "./test-servers.js";
 import { TlsConnector } from "./tls.js";
 import { watch } from "./watch.js";
 
-/** Until an answer begins; the sidecar holds none back for longer than 3 s. */
+/** Until an answer begins; the sidecar holds none back for over 3 s unless the nodes' disks are slow. */
 export const ANSWER_MAX_MS = 5_000;
 /** Between two requests about one claim, at least. */
 export const RETRY_MS = 50;

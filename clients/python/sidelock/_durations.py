@@ -8,7 +8,7 @@ Duration = float | timedelta
 FOREVER = math.inf
 """As `wait`: no time limit. The claim keeps its place in the queue."""
 
-ANSWER_MAX = 5.0  # the sidecar holds no answer back for longer than 3
+ANSWER_MAX = 5.0  # the sidecar holds no answer back for over 3 s unless the nodes' disks are slow
 RETRY = 0.05  # between two requests about one claim, at least
 
 

@@ -16,7 +16,7 @@ use crate::http::{header_line, Head};
 use crate::real_time::response_timeout;
 use crate::{keep_alive, open_files, LockError};
 
-/// Until an answer begins; the sidecar holds none back for longer than 3 s.
+/// Until an answer begins; the sidecar holds none back for over 3 s unless the nodes' disks are slow.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Between two requests about one claim, at least.
 pub(crate) const RETRY: Duration = Duration::from_millis(50);

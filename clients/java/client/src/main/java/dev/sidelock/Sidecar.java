@@ -10,7 +10,7 @@ import java.util.function.LongSupplier;
 
 /** The API of the sidecar, as far as claims need it. */
 final class Sidecar {
-    /** For what is answered at once; the sidecar holds nothing back for longer than 3 s. */
+    /** For what is answered at once; the sidecar holds nothing back for over 3 s unless the nodes' disks are slow. */
     static final Duration ANSWER_MAX = Duration.ofSeconds(5);
     /** Between two requests about one claim, at least. */
     static final Duration RETRY = Duration.ofMillis(50);
